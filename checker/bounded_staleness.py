@@ -52,6 +52,8 @@ from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     build_anomaly,
+    make_edge,
+    name_calls,
     result_for_invalid_keys,
 )
 from weaklink.checker.linearizability.dispatch.portfolio import (
@@ -63,11 +65,8 @@ from weaklink.checker.linearizability.dispatch.portfolio import (
 from weaklink.checker.linearizability.dispatch.scheduler import KeyScheduler
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_op_table
-from weaklink.checker.linearizability.explain.counterexample import (
-    ViolationExplanation,
-    real_time_edge,
-)
-from weaklink.checker.linearizability.explain.explain import explain_key, to_history_edges
+from weaklink.checker.linearizability.explain.counterexample import ViolationExplanation
+from weaklink.checker.linearizability.explain.explain import explain_key
 from weaklink.checker.linearizability.explain.messages import counters_and_lists, phrases
 from weaklink.checker.linearizability.monitors import append_only
 from weaklink.checker.linearizability.monitors.append_only import StateChain
@@ -269,9 +268,11 @@ class _KeyStalenessCheck:
             self._model, self._backdated_ops, verdict, budget, stale_suffix
         )
         reads = {history.op_index(op.op_id) for op in self._ops if op.f == "read"}
-        label = f"had returned more than {format_duration(bound)} before"
+        allowance = f" Reads may be only {format_duration(bound)} behind."
         edges = tuple(
-            replace(edge, label=label) if edge.kind == "rt" and edge.target in reads else edge
+            replace(edge, label=edge.label + allowance)
+            if edge.kind == "rt" and edge.target in reads
+            else edge
             for edge in base_anomaly.edges
         )
         sentence = (
@@ -318,11 +319,19 @@ class _KeyStalenessCheck:
         """Build the anomaly for a read that saw older data than an earlier read on its node."""
         prefix = phrases.format_after(self._history, lag.read, lag.newest)
         message = f"{prefix}: the node went back to an older version"
+        newer = phrases.get_call(self._history, lag.newest.op_id)
+        older = phrases.get_call(self._history, lag.read.op_id)
+        first, second = name_calls(newer, older)
+        reason = (
+            f"{second} returned an older version than {first}. Both read through one node, which "
+            f"must never go back, so {second} must come first."
+        )
+        edges = (
+            make_edge(newer, older, "rt", f"{first} finished before {second} began."),
+            make_edge(older, newer, "older", reason),
+        )
         explanation = ViolationExplanation(
-            FindingCode.NON_MONOTONIC_READ,
-            (lag.newest, lag.read),
-            (real_time_edge(lag.newest.op_id, lag.read.op_id),),
-            message,
+            FindingCode.NON_MONOTONIC_READ, (lag.newest, lag.read), message, edges=edges
         )
         return self._build_rule_anomaly(NON_MONOTONIC_READ, explanation, lag.read)
 
@@ -348,9 +357,13 @@ class _KeyStalenessCheck:
         culprit_call, *related = (
             phrases.get_call(history, op.op_id) for op in (culprit, *explanation.ops)
         )
-        edges = to_history_edges(history, explanation.edges)
         violation = Violation(
-            rule, explanation.sentence, culprit_call, related, edges, kind=explanation.kind
+            rule,
+            explanation.sentence,
+            culprit_call,
+            related,
+            explanation.edges,
+            kind=explanation.kind,
         )
         return build_anomaly(history, violation, find_fault_and_epoch_intervals(history))
 

@@ -96,7 +96,7 @@
       source: "[MDEV-38999](https://jepsen.io/analyses/mariadb-galera-cluster-12.1.2)"
       kind: documented
       violation: real-time-conflict
-      graph: Stale read
+      graph: stale read
 
 - plan: mongodb-duplicate-appends
   database: MongoDB
@@ -175,7 +175,7 @@
       source: "[post](https://aphyr.com/posts/322-jepsen-mongodb-stale-reads)"
       kind: documented
       violation: real-time-conflict
-      graph: Stale read
+      graph: stale read
 
 - plan: nats-corrupt-block
   database: NATS
@@ -261,7 +261,7 @@
       source: "[#741](https://github.com/etcd-io/etcd/issues/741)"
       kind: documented
       violation: real-time-conflict
-      graph: Stale read
+      graph: stale read
 
 - plan: redis-failover
   database: Redis

@@ -8,6 +8,7 @@ builds its anomalies in checker/linearizability/explain.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -210,6 +211,7 @@ def result_for_invalid_keys(
     rest. `data` becomes the result's statistics.
     """
     headline = anomalies[0].headline + keys_suffix(anomalies[0].key, key_count)
+    headline = re.sub(r"(\([a-z ]+)\) \(key ", r"\1, key ", headline)  # "(stale read, key 3)"
     findings = tuple(anomaly.finding for anomaly in anomalies if anomaly.finding)
     result = CheckResult(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
     return with_remaining_count(result, key_count - 1, "key", "keys")
@@ -331,6 +333,29 @@ def make_edge(
     """
     return DependencyEdge(
         _find_index(source), _find_index(target), kind, label, tuple(map(_find_index, evidence))
+    )
+
+
+def make_missed_element_cycle(
+    known: Call, read: Call, element: str, permanence: str = "Elements are never removed"
+) -> tuple[DependencyEdge, DependencyEdge]:
+    """Create the cycle for a read that lacks an element. Its two calls are the counterexample.
+
+    Args:
+        known: A call that added or read the element, and finished before `read` began.
+        read: The read.
+        element: The formatted element.
+        permanence: The reason why the element cannot have left in between.
+    """
+    first, second = name_calls(known, read)
+    is_read = known.invoke.f == read.invoke.f
+    reason = (
+        f"{second} did not find {element}, but {first} {'found' if is_read else 'added'} it. "
+        f"{permanence}, so {second} must come before {first}."
+    )
+    return (
+        make_edge(known, read, "rt", f"{first} finished before {second} began."),
+        make_edge(read, known, "older" if is_read else "rw", reason),
     )
 
 

@@ -13,7 +13,6 @@ from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_process,
-    make_edge,
     result_with_counts,
 )
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
@@ -77,5 +76,5 @@ def _explain_reused_revision(first: Call, second: Call) -> Violation:
         f"revision {revision} of key {key} had the value {_value_after(first)} for "
         f"{format_process(first)}, but {_value_after(second)} for {format_process(second)}"
     )
-    edges = [make_edge(first, second, "ww", f"revision {revision}")]
-    return Violation(REVISION_REUSED, message, second, (first,), edges)
+    labels = [(call.invoke.index, f"revision {revision}") for call in (first, second)]
+    return Violation(REVISION_REUSED, message, second, (first,), position_labels=labels)

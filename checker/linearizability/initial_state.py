@@ -185,6 +185,10 @@ def initial_value_hints(
     if end < 0 or history.ops[end].type != OK:
         return []
 
+    shown_keys = {value_key(history.ops[index].key) for index in anomalies[0].counterexample}
+    if len(shown_keys) > 1 and name not in MULTI_KEY_MODELS:
+        return []  # The value came from another key.
+
     earlier_ops = (history.ops[i] for i in reversed(range(anomalies[0].violating_op)))
     if any(
         earlier.type == OK

@@ -255,6 +255,14 @@ class MultiKeyModel(Model):
         """Return the empty state. A state stores only the keys that have changed."""
         return MultiKeyState({}, {})
 
+    def get_initial_state(self, key: Hashable) -> Any:
+        """Return the initial state of one key.
+
+        Args:
+            key: The `value_key` of the key.
+        """
+        return self._initial_states.get(key, self._default_state)
+
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Apply an operation to each key that it accesses, or return None if it is illegal."""
         states: dict[Hashable, Any] = state.states

@@ -235,7 +235,7 @@ class SemaphoreModel(_LockModel):
     def __init__(self, permits: int = 1) -> None:
         if type(permits) is not int or permits < 1:
             raise ValueError(f"the number of permits must be a positive integer, got {permits!r}")
-        self._permits = permits
+        self.permits = permits
 
     def initial(self) -> Any:
         """Return 0. The state is the number of permits in use."""
@@ -251,7 +251,7 @@ class SemaphoreModel(_LockModel):
         """Return the number of permits in use after an operation, or None if it is illegal."""
         count = 1 if value is None else value
         taken = state + count if f == "acquire" else state - count
-        return taken if 0 <= taken <= self._permits else None
+        return taken if 0 <= taken <= self.permits else None
 
 
 def _format_owner(owner: tuple[Any]) -> str:

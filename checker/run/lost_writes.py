@@ -14,7 +14,7 @@ from weaklink.checker.base.op_queries import filter_calls, group_by, group_by_ke
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
-    make_edge,
+    make_missed_element_cycle,
     result_from_violations,
 )
 from weaklink.checker.run.convergence import LAG_REMEDY
@@ -249,11 +249,10 @@ def _explain_missing(
     text = formatting.format_value(element.value)
     assert add is not None
     rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
-    edges = [make_edge(add, read, "rt", rule.name) for read in element.reads]
+    read = element.reads[0]
+    edges = make_missed_element_cycle(add, read, text)
     message = f"{count_text} are {status}: the first of them is {text}"
-    return Violation(
-        rule, message, element.reads[0], [add, *element.reads[1:]], edges, lost_write=add
-    )
+    return Violation(rule, message, read, [add], edges, lost_write=add)
 
 
 def _explain_unexpected(elements: Sequence[_AnomalousElement]) -> Violation:
@@ -267,8 +266,7 @@ def _explain_unexpected(elements: Sequence[_AnomalousElement]) -> Violation:
     if first.add is None:
         return Violation(rule, message, read)
     message += f"; the add of {formatting.format_value(first.value)} was reported as failed"
-    edge = make_edge(first.add, read, "seen", rule.name)
-    return Violation(rule, message, read, [first.add], [edge])
+    return Violation(rule, message, read, [first.add])
 
 
 def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
@@ -277,9 +275,8 @@ def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
     (read,) = element.reads
     rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
     adds = [element.add] if element.add else []
-    edges = [make_edge(add, read, "seen", rule.name) for add in adds]
     message = f"{text} was added once, but is present more than once"
-    return Violation(rule, message, read, adds, edges)
+    return Violation(rule, message, read, adds)
 
 
 def _format_elements(elements: Sequence[_AnomalousElement]) -> str:

@@ -18,7 +18,7 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, make_edge
+from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
 from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -270,18 +270,13 @@ def _explain_first_error(
         message += f"; the read may have seen only one side of a transfer: {names}"
     if more:
         message += f" (and {formatting.pluralize(more, 'more read')})"
-    edges = [make_edge(txn, read, "seen", "the read saw one account updated") for txn in suspects]
-    edges += [
-        make_edge(read, txn, "unseen", "the read saw the other account unchanged")
-        for txn in suspects
-    ]
 
     label, detail_field = ERROR_LABELS[error.type]
     rule = ConsistencyRule(
         ERROR_CODES[error.type], label, f"a read of the accounts found {error.description}"
     )
     fields = {detail_field: error.detail, "expected_total": total, "count": len(errors)}
-    return Violation(rule, message, read, suspects, edges, fields=fields)
+    return Violation(rule, message, read, suspects, fields=fields)
 
 
 def _find_suspect_transfers(error: BadBankRead, total: int, calls: Sequence[Call]) -> list[Call]:

@@ -7,13 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 
 from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
-from weaklink.checker.base.violation import (
-    ConsistencyRule,
-    Violation,
-    format_process,
-    make_edge,
-    total_suffix,
-)
+from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
 from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -23,6 +17,8 @@ from weaklink.checker.workloads.per_key_base import (
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
+
+MAX_SHOWN_ADDS = 5  # The last ones before a read that is too low.
 
 
 class CounterBoundsChecker(IndependentChecker):
@@ -113,10 +109,10 @@ def _explain_out_of_bounds(
         "read began"
     )
     headline = f"the counter is too low: it read {value}, but at least {lowest} had been added"
-    last_add = sort_by_completion(
-        add for add in ok_calls(calls, "add") if add.end_time < read.invoke.time
-    )[-1:]
-    edges = [make_edge(add, read, "rt") for add in last_add]
-    edges += [make_edge(read, add, "unseen", f"{value} is below {lowest}") for add in last_add]
     rule = ConsistencyRule(FindingCode.COUNTER_TOO_LOW, "too low", headline)
-    return Violation(rule, message + suffix, read, last_add, edges, fields=fields)
+    acknowledged = [add for add in ok_calls(calls, "add") if add.end_time < read.invoke.time]
+    shown = sort_by_completion(acknowledged)[-MAX_SHOWN_ADDS:]
+    notes = []
+    if omitted := lowest - sum(parse_amount(add.invoke) for add in shown):
+        notes.append(f"The adds that are not shown contribute at least {omitted:,}.")
+    return Violation(rule, message + suffix, read, shown, notes=notes, fields=fields)

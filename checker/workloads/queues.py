@@ -12,6 +12,8 @@ from weaklink.checker.base.violation import (
     Violation,
     format_process,
     make_edge,
+    make_missed_element_cycle,
+    name_calls,
     total_suffix,
 )
 from weaklink.checker.workloads.per_key_base import (
@@ -20,6 +22,7 @@ from weaklink.checker.workloads.per_key_base import (
     read_elements,
     sort_values,
 )
+from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
@@ -209,10 +212,9 @@ def _explain_lost_value(
     value = formatting.format_value(enqueue.invoke.value)
     message = f"{value}, which {format_process(enqueue)} had enqueued, was never dequeued"
     message += total_suffix(lost.total(), "such values")
-    edges = (
-        make_edge(enqueue, empty_read, "rt"),
-        make_edge(empty_read, enqueue, "unseen", f"{value} is not there"),
-    )
+    edges: Sequence[DependencyEdge] = ()
+    if enqueue.end_time < empty_read.invoke.time and _is_never_removed(enqueue, calls):
+        edges = make_missed_element_cycle(enqueue, empty_read, value, "No client dequeued it")
     headline = f"{lost.total():,} of {len(acked):,} acknowledged values were never dequeued"
     return Violation(
         ConsistencyRule(FindingCode.ELEMENT_LOST, "lost value", headline),
@@ -222,6 +224,14 @@ def _explain_lost_value(
         edges,
         lost_write=enqueue,
     )
+
+
+def _is_never_removed(enqueue: Call, calls: Sequence[Call]) -> bool:
+    """Return whether no call can have removed a value. Otherwise only counting shows the loss."""
+    value = value_key(enqueue.invoke.value)
+    if any(call.invoke.f == "dequeue" and call.is_indeterminate for call in calls):
+        return False
+    return all(other != value for other, _ in _dequeued_values(calls))
 
 
 class UnorderedQueueChecker(IndependentChecker):
@@ -276,10 +286,6 @@ def _explain_impossible_dequeue(
     ]
     if earlier:
         message += f", which {format_process(earlier[0])} had already dequeued"
-        edges = (
-            make_edge(earlier[0], dequeue, "order", "took the same value"),
-            make_edge(dequeue, earlier[0], "order", "took the same value"),
-        )
         headline = (
             f"the queue delivered {formatting.format_value(value)} more often than it was enqueued"
         )
@@ -289,7 +295,6 @@ def _explain_impossible_dequeue(
             message,
             dequeue,
             others,
-            edges,
         )
 
     if not enqueues:
@@ -299,9 +304,14 @@ def _explain_impossible_dequeue(
     is_late = enqueue.invoke.time > dequeue.end_time
     problem = "enqueued only later" if is_late else "had failed to enqueue"
     message += f", which {format_process(enqueue)} {problem}"
-    order_edges = [make_edge(enqueue, dequeue, "taken", formatting.format_value(value))]
+    edges = []
     if is_late:
-        order_edges.append(make_edge(dequeue, enqueue, "rt"))
-    return Violation(
-        _unexpected_value_rule("value not enqueued", value), message, dequeue, enqueues, order_edges
-    )
+        taken, put = name_calls(dequeue, enqueue)
+        reason = (
+            f"{taken} returned {formatting.format_value(value)}, and no client enqueued it "
+            f"before {put} did."
+        )
+        edges.append(make_edge(dequeue, enqueue, "rt", f"{taken} finished before {put} began."))
+        edges.append(make_edge(enqueue, dequeue, "wr", reason))
+    rule = _unexpected_value_rule("value not enqueued", value)
+    return Violation(rule, message, dequeue, [enqueue] if is_late else enqueues, edges)

@@ -22,7 +22,7 @@ from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_process,
-    make_edge,
+    make_missed_element_cycle,
     total_suffix,
 )
 from weaklink.checker.workloads.per_key_base import (
@@ -338,8 +338,6 @@ def _explain_missed_elements(
             "client had added"
         )
         violation = replace(violation, message=message)
-    if is_lost and item.last_present:
-        return replace(violation, related=(item.first_known, item.last_present))
     return violation
 
 
@@ -359,10 +357,7 @@ def _explain_absent_value(
         f"{verb} before"
     )
     message += total_suffix(len(values), f"{rule.name}s: {_format_values(values)}")
-    edges = (
-        make_edge(first_known, read, "rt"),
-        make_edge(read, first_known, "unseen", f"{value} is missing"),
-    )
+    edges = make_missed_element_cycle(first_known, read, value)
     return Violation(rule, message, read, (first_known,), edges, fields={"count": len(values)})
 
 

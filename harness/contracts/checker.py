@@ -145,20 +145,6 @@ class ProofStatement(Struct, frozen=True):
         return (self.source, self.target, *self.evidence)
 
 
-class FoldedChain(Struct, frozen=True):
-    """A chain of dependent operations that is plotted as a single arrow.
-
-    Attributes:
-        source: The invocation index of the first operation.
-        target: The invocation index of the last operation.
-        ops: The invocation indices of the operations between them, in order.
-    """
-
-    source: int
-    target: int
-    ops: tuple[int, ...]
-
-
 class LinearizationStep(Struct, frozen=True):
     """One step of a linearization.
 
@@ -236,9 +222,8 @@ class Anomaly(Struct, frozen=True):
         notes: Lines to show next to the plot, such as log entries.
         kind: The kind of violation, as named by the algorithm that found it.
         verified: Whether a separate check of the counterexample confirmed the contradiction. None
-            if there was no such check. It includes `folded_chains` and `optional_ops`, and starts
-            from each of `start_states`.
-        folded_chains: Chains of operations that are plotted as single arrows.
+            if there was no such check. It includes `optional_ops`, and starts from each of
+            `start_states`.
         optional_ops: Operations that may or may not have taken effect in that check. Without
             `start_states`, their results are ignored.
         start_states: Descriptions of the states in which the counterexample may start. Empty if it
@@ -254,8 +239,8 @@ class Anomaly(Struct, frozen=True):
         proof: For a transaction anomaly, the steps of its cycle in order, and then their premises.
             An anomalous read has a single statement.
         minimal_proof: The counterexample that first proved the violation, if this one was chosen
-            instead because it is easier to read. The first note then says why no omitted operation
-            could help.
+            instead because it is easier to read. A note then says why no omitted operation could
+            help, if the violation is about order.
         client_periods: The periods that explain the violation, and that are not faults.
     """
 
@@ -272,7 +257,6 @@ class Anomaly(Struct, frozen=True):
     notes: tuple[str, ...] = ()
     kind: str = ""
     verified: bool | None = None
-    folded_chains: tuple[FoldedChain, ...] = ()
     optional_ops: tuple[int, ...] = ()
     start_states: tuple[str, ...] = ()
     partial_linearizations: tuple[PartialLinearization, ...] = ()

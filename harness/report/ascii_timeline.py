@@ -100,15 +100,11 @@ def _format_heading(anomaly: Anomaly, count: int) -> str:
     )
     if omitted:
         subject = f"the last {count} of {count + omitted:,} operations"
-    folded_count = sum(len(fold.ops) for fold in anomaly.folded_chains)
-    folded_text = f" and {folded_count} compare-and-sets between them" if folded_count else ""
     if anomaly.verified:
         start_text = describe_start_states(anomaly.start_states)
         qualifier = "" if anomaly.notes else " (checked in isolation)"  # Notes explain the check.
-        return (
-            f"{subject}{folded_text} that cannot be put in any valid order{start_text}{qualifier}:"
-        )
-    return f"{subject}{folded_text} involved in the anomaly:"
+        return f"{subject} that cannot be put in any valid order{start_text}{qualifier}:"
+    return f"{subject} involved in the anomaly:"
 
 
 def describe_start_states(start_states: Sequence[str]) -> str:
@@ -238,10 +234,6 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
                 "evidence": list(e.evidence),
             }
             for e in anomaly.edges
-        ],
-        "folded_chains": [
-            {"source": f.source, "target": f.target, "ops": list(f.ops)}
-            for f in anomaly.folded_chains
         ],
         "op_names": [{"op": op, "name": name} for op, name in name_anomaly_ops(anomaly).items()],
         "start_states": list(anomaly.start_states),

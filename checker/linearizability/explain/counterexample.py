@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
     Operation,
+    as_op_table,
     classify_ops,
     make_optional,
     select_ops,
 )
 from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
-from weaklink.harness.contracts.checker import OTHER_VALUE, DependencyEdge, FoldedChain
+from weaklink.harness.contracts.checker import OTHER_VALUE, DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import WRITE_OPS
 from weaklink.harness.history.values import values_equal
@@ -113,6 +115,12 @@ def observed_values(op: Operation) -> list[Any]:
     return [*compared, op.result] if op.f in (*READ_OPS, "refused") else compared
 
 
+def select_by_id(ops: Sequence[Operation], op_ids: Collection[int]) -> list[Operation]:
+    """Return the operations with these IDs, without decoding the others."""
+    all_ids = as_list(as_op_table(ops).columns[3])
+    return [ops[row] for row, op_id in enumerate(all_ids) if op_id in op_ids]
+
+
 def find_writes_of(ops: Sequence[Operation], value: Any) -> list[Operation]:
     """Return the writes and compare-and-sets that store `value` in a register."""
     return select_ops(ops, lambda f, argument: stores_value(f, argument, value))
@@ -135,19 +143,15 @@ def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[
 
 # Explanations, the intermediate form between a violation and an Anomaly.
 
-CAS_CHAIN_LABEL = "was replaced"  # Labels an edge from a write to the cas that replaced its value.
-MIN_FOLDED_OPS = 2  # Chains with fewer inner operations are plotted in full.
+SEARCH_VIOLATION_KIND = "no linearization"
 
 
 class ViolationExplanation(Struct, frozen=True):
     """The operations, edges and sentence that explain a violation.
 
-    Edges and the ID attributes refer to operations by `op_id`.
-
     Attributes:
         code: The code of the finding.
         ops: The operations of the counterexample to show.
-        edges: The ordering constraints between them.
         sentence: The description for the user.
         kind: The kind of violation.
         verified: Whether the counterexample is non-linearizable in isolation; None if unknown.
@@ -156,16 +160,17 @@ class ViolationExplanation(Struct, frozen=True):
         culprit: The offending operation, if it is not the one that returned last.
         newer_op: The operation that shows which value the culprit should have seen.
         optional_ids: The operations that may or may not have taken effect.
-        failed_op_id: A failed operation whose value was observed nevertheless.
+        origin_id: A write whose value was observed, although it failed or had another key.
         required_ids: The operations whose responses the violation depends on, if already known.
         core_ops: Operations that contradict each other, whichever others take effect within their
             intervals. Only a search provides them.
         possible_states: The states in which the last operation could have found the object.
+        edges: The cycle that proves the violation, if any. See `Anomaly.edges`.
+        headline: The headline, if the operations alone do not determine it.
     """
 
     code: FindingCode
     ops: tuple[Operation, ...]
-    edges: tuple[DependencyEdge, ...]
     sentence: str
     kind: str = ""
     verified: bool | None = None
@@ -174,83 +179,39 @@ class ViolationExplanation(Struct, frozen=True):
     culprit: Operation | None = None
     newer_op: Operation | None = None
     optional_ids: frozenset[int] = frozenset()
-    failed_op_id: int | None = None
+    origin_id: int | None = None
     required_ids: frozenset[int] = frozenset()
     core_ops: Sequence[Operation] = ()
     possible_states: Sequence[Any] = ()
+    edges: tuple[DependencyEdge, ...] = ()
+    headline: str = ""
+
+    def with_only(self, ops: Iterable[Operation]) -> ViolationExplanation:
+        """Return a copy that shows exactly `ops`, which contradict each other from the start."""
+        return replace(
+            self,
+            ops=tuple(ops),
+            verified=True,
+            start_states=(),
+            omitted_count=0,
+            optional_ids=frozenset(),
+            origin_id=None,
+            required_ids=frozenset(),
+        )
 
 
 def build_explanation(
     code: FindingCode,
     ops: Iterable[Operation],
-    edges: Iterable[DependencyEdge],
     sentence: str,
     kind: str,
 ) -> ViolationExplanation:
     """Build an explanation, with `ops` deduplicated and sorted in history order.
 
-    `edges` are the ordering constraints to plot, and `sentence` is the description for the user.
-    `kind` is the checking algorithm's name for the violation, such as "out of order".
+    `sentence` is the description for the user. `kind` is the checking algorithm's name for the
+    violation, such as "out of order".
     """
     by_id = {op.op_id: op for op in ops}
     return ViolationExplanation(
-        code, tuple(by_id[op_id] for op_id in sorted(by_id)), tuple(edges), sentence, kind
+        code, tuple(by_id[op_id] for op_id in sorted(by_id)), sentence, kind
     )
-
-
-def real_time_edge(earlier_id: int, later_id: int) -> DependencyEdge:
-    """Create an edge stating that one operation returned before another was called."""
-    return DependencyEdge(earlier_id, later_id, "rt", "returned before it was called")
-
-
-def real_time_edges(ops: Sequence[Operation]) -> list[DependencyEdge]:
-    """Return the transitive reduction of the real-time order on a few operations."""
-    precedes = {(a.op_id, b.op_id) for a in ops for b in ops if a.ret < b.call}
-    op_ids = [op.op_id for op in ops]
-    return [
-        real_time_edge(a, b)
-        for a, b in sorted(precedes)
-        if not any((a, via) in precedes and (via, b) in precedes for via in op_ids)
-    ]
-
-
-def fold_cas_chains(
-    edges: Sequence[DependencyEdge], keep_id: int
-) -> tuple[list[DependencyEdge], list[FoldedChain]]:
-    """Shorten a plot by replacing each long chain of compare-and-sets with a single edge.
-
-    That edge is labeled with the chain's length. The operation with ID `keep_id` is never hidden.
-    Returns the new edges and the replaced chains.
-    """
-    incoming = group_by(edges, lambda edge: edge.target)
-    outgoing = group_by(edges, lambda edge: edge.source)
-
-    def is_inner_link(op_id: int) -> bool:
-        """Return whether an operation has only one chain edge in and one chain edge out."""
-        labels = (
-            [edge.label for edge in adjacent.get(op_id, ())] for adjacent in (incoming, outgoing)
-        )
-        return op_id != keep_id and all(edge_labels == [CAS_CHAIN_LABEL] for edge_labels in labels)
-
-    folds = []
-    for first in edges:
-        if (
-            first.label != CAS_CHAIN_LABEL
-            or is_inner_link(first.source)
-            or not is_inner_link(first.target)
-        ):
-            continue
-        chain = [first.target]
-        while is_inner_link(end := outgoing[chain[-1]][0].target):
-            chain.append(end)
-        if len(chain) >= MIN_FOLDED_OPS:
-            folds.append(FoldedChain(first.source, end, tuple(chain)))
-    hidden = {op_id for fold in folds for op_id in fold.ops}
-    visible = [edge for edge in edges if edge.source not in hidden and edge.target not in hidden]
-    fold_edges = [
-        DependencyEdge(
-            fold.source, fold.target, "ww", f"{len(fold.ops)} compare-and-sets in between"
-        )
-        for fold in folds
-    ]
-    return visible + fold_edges, folds

@@ -28,9 +28,11 @@ from weaklink.checker.linearizability.explain.counterexample import (
     SHORT_HISTORY_OPS,
     Counterexample,
     ViolationExplanation,
-    fold_cas_chains,
+    select_by_id,
 )
+from weaklink.checker.linearizability.explain.from_cycle import explain_by_inference
 from weaklink.checker.linearizability.explain.from_search import explain_search_violation
+from weaklink.checker.linearizability.explain.lock_counts import explain_by_counting
 from weaklink.checker.linearizability.explain.messages import (
     counters_and_lists,
     generic,
@@ -51,31 +53,22 @@ from weaklink.checker.linearizability.explain.required_responses import (
     describe_hidden_results,
 )
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts, is_plain_register
-from weaklink.checker.linearizability.explain.story import (
-    StoryFinder,
-    add_unique_writes,
-    is_valid_without,
-    select_by_id,
-)
+from weaklink.checker.linearizability.explain.story import StoryFinder, is_valid_without
 from weaklink.checker.linearizability.monitors import counter_bounds, registry
 from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
 from weaklink.checker.linearizability.monitors.sets import explain_element_violation
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
-from weaklink.checker.models.collections import SetModel
+from weaklink.checker.models.collections import CollectionModel, SetModel
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
     format_fault_context,
 )
-from weaklink.harness.contracts.checker import (
-    Anomaly,
-    CheckBudget,
-    DependencyEdge,
-    FoldedChain,
-    PartialLinearization,
-)
+from weaklink.harness.contracts.checker import Anomaly, CheckBudget, PartialLinearization
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
+
+OrderFinder = Callable[[], tuple[PartialLinearization, ...]]
 
 MAX_WINDOW_OPS = 500  # The operations nearest to the failing one are kept.
 # The work limit for testing whether a violation depends on a later response.
@@ -103,7 +96,7 @@ def explain_key(
     verdict: KeyVerdict,
     budget: CheckBudget,
     stale_suffix: str = "",
-) -> tuple[Anomaly, Callable[[], tuple[PartialLinearization, ...]]]:
+) -> tuple[Anomaly, OrderFinder]:
     """Build the anomaly that explains why the operations `ops` on `key` are not linearizable.
 
     `verdict` says at which return the check failed, and `budget` limits the search for a small
@@ -139,50 +132,86 @@ def explain_key(
 
     required_ids = explanation.required_ids or responses.find_required(_list_cited_ids(explanation))
     explanation = replace(explanation, required_ids=frozenset(required_ids or ()))
-    context = HeadlineContext(history, model, ops, explanation, last_op, stale_suffix)
-    build_proof = partial(_build_proof, key, original_model, last_op, required_ids)
-    proof = build_proof(context)
-    list_shown = partial(_list_shown_ops, context, proof)  # This scans all operations.
+    culprit = explanation.culprit or last_op
+    context = HeadlineContext(history, model, ops, explanation, culprit, stale_suffix)
+    proof = _build_proof(key, original_model, last_op, required_ids, context)
+    shown = _list_shown_ops(context, proof)
     find_orders = partial(find_partial_linearizations, history, model, ops, end_rank)
-    find_proof_orders = partial(find_orders, counterexample, budget)
-
-    # A register's proof is extended to a story, or else replaced by one.
-    if is_plain_register(model, cuts.ops if cuts else ops):
-        if cuts is None or explanation.code == FindingCode.SELF_CONTRADICTION:
-            extended = add_unique_writes(model, ops, explanation, list_shown(), last_op)
-            if extended is explanation:
-                return proof, find_proof_orders
-            if extended:
-                anomaly = build_proof(replace(context, explanation=extended))
-                return replace(anomaly, minimal_proof=proof), find_proof_orders
-        cuts = cuts or HistoryCuts(model, take_prefix(ops, end_rank))
-        core_ops = explanation.core_ops or take_prefix(list_shown(), end_rank)
-        if story := StoryFinder(cuts, ops, last_op, budget).find(core_ops):
-            context, note = stories.explain_story(context, story, cuts.ops, last_op)
-            anomaly = _build_anomaly(context, key, last_op)
-            example = Counterexample(list(take_prefix(story.ops, end_rank)), [model.initial()])
-            find_story_orders = partial(find_orders, example, budget, is_story=True)
-            return replace(anomaly, notes=(note,), minimal_proof=proof), find_story_orders
-
-    shown = list_shown()
-    marked = explanation.culprit or last_op
-    if len(shown) > MAX_LISTED_OPS or not is_valid_without(model, shown, marked):
-        proof = replace(proof, notes=(stories.PROOF_ONLY_NOTE, *proof.notes))
+    find_proof_orders: OrderFinder = partial(find_orders, counterexample, budget)
     if verdict.algorithm == COUNTER_BOUNDS_ALGORITHM:
-        return proof, lambda: ()  # Finding them would repeat the search that was too slow.
-    return proof, find_proof_orders
+        find_proof_orders = tuple  # Finding them would repeat the search that was too slow.
+
+    def find_story_orders(story_ops: Sequence[Operation]) -> tuple[PartialLinearization, ...]:
+        example = Counterexample(list(take_prefix(story_ops, end_rank)), [model.initial()])
+        return find_orders(example, budget, is_story=True)
+
+    # The proof is replaced by a cycle, or else a lock's by counts and a register's by a story.
+    is_register = is_plain_register(model, cuts.ops if cuts else ops)
+    inferred = explain_by_inference(context, shown, last_op, cuts)
+    if inferred := inferred or explain_by_counting(context):
+        context = replace(context, explanation=inferred, culprit=inferred.culprit or culprit)
+        anomaly = _replace_proof(proof, context, last_op)
+        if is_register and anomaly.minimal_proof and stories.PROOF_ONLY_NOTE not in anomaly.notes:
+            return anomaly, partial(find_story_orders, inferred.ops)
+        return anomaly, find_proof_orders
+
+    if is_register and len(shown) > 1:
+        cuts = cuts or HistoryCuts(model, take_prefix(ops, end_rank))
+        core_ops = explanation.core_ops or take_prefix(shown, end_rank)
+        if story := StoryFinder(cuts, ops, last_op, budget).find(core_ops):
+            context, note = stories.explain_story(context, story, last_op)
+            anomaly = replace(_build_anomaly(context, key, last_op), notes=(note,))
+            return replace(anomaly, minimal_proof=proof), partial(find_story_orders, story.ops)
+
+    if len(shown) > MAX_LISTED_OPS or not is_valid_without(model, shown, culprit):
+        proof = replace(proof, notes=(stories.PROOF_ONLY_NOTE, *proof.notes))
+    return _drop_bystanders(proof, context), find_proof_orders
+
+
+def _drop_bystanders(proof: Anomaly, context: HeadlineContext) -> Anomaly:
+    """Leave out the operations that a proof cites only because they did something else.
+
+    Without its response, a failed operation could have taken effect, and a take from a queue could
+    have removed any element. A reader does not need to see each of them.
+    """
+    history = context.history
+    explanation = context.explanation
+    kept_ids = _list_cited_ids(explanation).union(op.op_id for op in explanation.ops)
+    bystanders = {
+        history.op_index(op_id)
+        for op_id in explanation.required_ids - kept_ids
+        if isinstance(context.model, CollectionModel) or get_call(history, op_id).is_failed
+    }
+    kept = tuple(index for index in proof.counterexample if index not in bystanders)
+    if kept == proof.counterexample:
+        return proof
+    return replace(proof, counterexample=kept, minimal_proof=proof)
+
+
+def _replace_proof(proof: Anomaly, context: HeadlineContext, last_op: Operation) -> Anomaly:
+    """Build the anomaly for an inferred explanation. It is classified as the first `proof` is."""
+    anomaly = _build_anomaly(context, proof.key, last_op)
+    assert proof.finding is not None
+    anomaly = replace(anomaly, finding=replace(proof.finding, message=anomaly.headline))
+    has_remarks = proof.notes or proof.start_states or proof.omitted_op_count
+    if has_remarks or set(anomaly.counterexample) != set(proof.counterexample):
+        notes = (stories.CYCLE_NOTE,) if anomaly.edges else ()
+        anomaly = replace(anomaly, notes=notes, minimal_proof=proof)
+    if not is_valid_without(context.model, context.explanation.ops, context.culprit):
+        anomaly = replace(anomaly, notes=(stories.PROOF_ONLY_NOTE, *anomaly.notes))
+    return anomaly
 
 
 def _list_cited_ids(explanation: ViolationExplanation) -> set[int]:
     """Return the IDs of the operations whose responses an explanation relies on."""
     op_ids = {op.op_id for op in explanation.ops} - explanation.optional_ids
-    if explanation.failed_op_id is not None:
-        op_ids.add(explanation.failed_op_id)
+    if explanation.origin_id is not None:
+        op_ids.add(explanation.origin_id)
     return op_ids
 
 
 def _list_shown_ops(context: HeadlineContext, proof: Anomaly) -> list[Operation]:
-    """Return the operations that a proof lists or folds, with their recorded outcomes."""
+    """Return the operations that a proof lists, with their recorded outcomes."""
     op_ids = _list_cited_ids(context.explanation).union(op.op_id for op in context.explanation.ops)
     listed = set(proof.counterexample)
     for op_id in context.explanation.required_ids:
@@ -330,11 +359,12 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     events = history.ops
     partner = history.partner
     index = history.op_index
-    end_time = events[partner[last_op.op_id]].time
     shown_ids = [op.op_id for op in explanation.ops]
-    if explanation.failed_op_id is not None and explanation.failed_op_id not in shown_ids:
-        shown_ids.insert(0, explanation.failed_op_id)
+    if explanation.origin_id is not None and explanation.origin_id not in shown_ids:
+        shown_ids.insert(0, explanation.origin_id)
     start_time = min(events[op_id].time for op_id in (*shown_ids, last_op.op_id))
+    last_returns = (partner[last_op.op_id], partner[culprit.op_id])
+    end_time = max(events[position].time for position in (*shown_ids, *last_returns))
     times = history.times  # Unlike `events`, this decodes no lines of a long history.
     overlapping = [
         op
@@ -345,8 +375,6 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     overlapping.sort(key=lambda op: abs(times[op.op_id] - times[last_op.op_id]))
     nearby = overlapping[:MAX_WINDOW_OPS]
 
-    edges, folds = fold_cas_chains(explanation.edges, last_op.op_id)
-    hidden = {op_id for fold in folds for op_id in fold.ops}
     optional = explanation.optional_ids
     if not explanation.start_states:  # Indeterminate operations need not be marked as optional.
         optional = frozenset(op.op_id for op in ops if op.op_id in optional and op.is_certain)
@@ -368,31 +396,17 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         + counters_and_lists.counter_bounds_suffix(context)
         + fault_suffix,
         violating_op=index(culprit.op_id),
-        counterexample=tuple(
-            dict.fromkeys(index(op_id) for op_id in shown_ids if op_id not in hidden)
-        ),
+        counterexample=tuple(dict.fromkeys(map(index, shown_ids))),
         window_ops=tuple(
             sorted({index(op_id) for op_id in (*(op.op_id for op in nearby), *shown_ids)})
         ),
         window=(start_time, end_time),
-        edges=to_history_edges(history, edges),
+        edges=explanation.edges,
         key=key,
         kind=explanation.kind,
         verified=explanation.verified,
         start_states=explanation.start_states,
         violation_label="saw the older value" if explanation.newer_op else "",
-        folded_chains=tuple(
-            FoldedChain(index(fold.source), index(fold.target), tuple(map(index, fold.ops)))
-            for fold in folds
-        ),
         optional_ops=tuple(index(op.op_id) for op in explanation.ops if op.op_id in optional),
         omitted_op_count=explanation.omitted_count,
     )
-
-
-def to_history_edges(
-    history: History, edges: Sequence[DependencyEdge]
-) -> tuple[DependencyEdge, ...]:
-    """Convert the endpoints of edges from operation IDs to the history's op indices."""
-    index = history.op_index
-    return tuple(replace(e, source=index(e.source), target=index(e.target)) for e in edges)

@@ -76,7 +76,6 @@ def explain_search_violation(
 
     duplicate = generic.find_duplicate_result(model, prefix, last_op)
     related_op = duplicate or generic.find_source_txn(model, prefix, example, last_op)
-    edges = () if duplicate else generic.source_edges(model, example, related_op, last_op)
     required_ids = responses.find_required(
         {last_op.op_id, (related_op or last_op).op_id}, {op.op_id for op in example.required_ops}
     )
@@ -86,12 +85,11 @@ def explain_search_violation(
         example = replace(example, ops=sorted([*example.ops, related_op], key=lambda op: op.op_id))
 
     explanation = generic.explain_counterexample(
-        history, model, prefix, example, last_op, related_op, states
+        history, model, example, last_op, related_op, states
     )
     verified = verify_counterexample(model, example)
     explanation = replace(
         explanation,
-        edges=explanation.edges + edges,
         verified=verified,
         required_ids=frozenset(required_ids or ()),
         core_ops=minimized.required_ops,

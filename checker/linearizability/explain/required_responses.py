@@ -345,10 +345,7 @@ def add_required_responses(
         return replace(anomaly, optional_ops=(), notes=(OMITTED_RESPONSES_NOTE.format(""),))
     op_ids = sorted({*required_ids, *_find_non_echo_increment(history, model, required_ids)})
     op_by_index = {history.op_index(op_id): history.ops[op_id] for op_id in op_ids}
-    shown = {
-        *anomaly.counterexample,
-        *(index for fold in anomaly.folded_chains for index in fold.ops),
-    }
+    shown = set(anomaly.counterexample)
     missing = [index for index in op_by_index if index not in shown]
     anomaly = replace(
         anomaly, optional_ops=tuple(i for i in anomaly.optional_ops if i not in op_by_index)

@@ -8,34 +8,28 @@ or a correct read that looks stale. A *story* is a set of operations with three 
 2. With the marked operation, it is not linearizable.
 3. That stays so if any omitted operations are added, each within its own interval.
 
-If values are unique, the proof is a cycle of dependencies, and `add_unique_writes` usually makes it
-a story. Otherwise, `StoryFinder` starts from a *core* that has the last two properties: the latest
-update and the marked operation if they suffice, or else the operations of the proof. The writes
-behind them come from a linearization of the history before the violation. In both cases, there is
-no story unless `is_story` confirms it.
+A story is needed only if no cycle proves the violation (see cycle.py). `StoryFinder` starts from a
+*core* that has the last two properties: the latest update and the marked operation if they suffice,
+or else the operations of the proof. The writes behind them come from a linearization of the history
+before the violation. There is no story unless `is_story` confirms it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.linearizability.encode.arrays import as_list
-from weaklink.checker.linearizability.encode.operations import Operation, as_op_table
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain import verify
 from weaklink.checker.linearizability.explain.counterexample import (
-    CAS_CHAIN_LABEL,
     MAX_LISTED_OPS,
     Counterexample,
-    ViolationExplanation,
     find_writes_of,
-    fold_cas_chains,
     observed_values,
     stores_value,
 )
@@ -44,21 +38,13 @@ from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.windows import MAX_WINDOW_OPS, WindowedFinder
 from weaklink.checker.linearizability.witness import find_linearization
 from weaklink.checker.models.base import BLIND, Model
-from weaklink.harness.contracts.checker import CheckBudget, DependencyEdge
-from weaklink.harness.history.formatting import WRITE_OPS, format_value
-from weaklink.harness.history.values import value_key
+from weaklink.harness.contracts.checker import CheckBudget
 
 # How many operations before a core are searched for the writes behind it.
 LOOK_BACK_OPS = 100
 MAX_CONFIGURATIONS = 5_000  # Of that search.
 MAX_CHECKED_OPS = 60  # For one brute-force check of a core.
 MAX_SHOWN_CANDIDATES = 4
-
-
-def select_by_id(ops: Sequence[Operation], op_ids: Collection[int]) -> list[Operation]:
-    """Return the operations with these IDs, without decoding the others."""
-    all_ids = as_list(as_op_table(ops).columns[3])
-    return [ops[row] for row, op_id in enumerate(all_ids) if op_id in op_ids]
 
 
 def is_valid_without(model: Model, ops: Sequence[Operation], marked: Operation) -> bool:
@@ -72,66 +58,11 @@ def is_story(model: Model, ops: Sequence[Operation], marked: Operation) -> bool:
     return is_valid_without(model, ops, marked) and bool(verify.is_nonlinearizable(model, ops))
 
 
-def add_unique_writes(
-    model: Model,
-    ops: Sequence[Operation],
-    proof: ViolationExplanation,
-    shown: Sequence[Operation],
-    last_op: Operation,
-) -> ViolationExplanation | None:
-    """Extend a proof to a story, by the only write of each value that its operations saw.
-
-    Args:
-        model: The register's model.
-        ops: All its operations.
-        proof: The explanation to extend.
-        shown: The operations that the proof lists, with their recorded outcomes.
-        last_op: The marked operation.
-
-    Returns:
-        `proof` itself if it is a story already, and None if the writes do not make it one.
-    """
-    if is_story(model, shown, last_op):
-        return proof
-    updates = [op for op in ops if op.f in WRITE_OPS]
-    writes_by_value = group_by(updates, lambda op: value_key(op.written_value))
-    found = {op.op_id: op for op in shown}
-    edges = list(proof.edges)
-    linked = {(edge.source, edge.target) for edge in edges}
-    readers = [op for op in shown if observed_values(op)]
-    while readers and len(found) <= verify.MAX_OPS:
-        reader = readers.pop()
-        value = observed_values(reader)[-1]
-        writes = writes_by_value.get(value_key(value), [])
-        if len(writes) != 1 or writes[0].op_id == reader.op_id:
-            continue
-        write = writes[0]
-        if (write.op_id, reader.op_id) not in linked:
-            edges.append(_build_source_edge(write, reader))
-        if write.f == "cas" and write.op_id not in found:
-            readers.append(write)
-        found[write.op_id] = write
-
-    story_ops = tuple(sorted(found.values(), key=_get_call))
-    _, folds = fold_cas_chains(edges, last_op.op_id)
-    listed_count = len(story_ops) - sum(len(fold.ops) for fold in folds)
-    if listed_count > MAX_LISTED_OPS or not is_story(model, story_ops, last_op):
-        return None
-    return replace(proof, ops=story_ops, edges=tuple(edges), verified=True)
-
-
-def _build_source_edge(write: Operation, reader: Operation) -> DependencyEdge:
-    if reader.f == "cas":
-        return DependencyEdge(write.op_id, reader.op_id, "ww", CAS_CHAIN_LABEL)
-    return DependencyEdge(write.op_id, reader.op_id, "wr", format_value(write.written_value))
-
-
 class RegisterStory(Struct, frozen=True):
     """Operations with the three properties in the module's docstring.
 
     Attributes:
         ops: The operations, sorted by call, with their recorded outcomes.
-        reads_from: Pairs of a write and an operation that saw its value, in one valid order.
         newer_op: The last of `ops` that precedes the marked operation, and leaves a value with
             which that is illegal. None if there is no such operation.
         candidates: The writes of a value that would suit the marked operation, unless they precede
@@ -139,7 +70,6 @@ class RegisterStory(Struct, frozen=True):
     """
 
     ops: list[Operation]
-    reads_from: list[tuple[Operation, Operation]]
     newer_op: Operation | None
     candidates: list[Operation]
 
@@ -185,7 +115,6 @@ class StoryFinder:
         newer_op = self._find_newer_op(ops)
         return RegisterStory(
             self._get_recorded([*ops, self._last_op]),
-            [(source, op) for op in ops for source in self._find_source(op)],
             newer_op,
             self._find_candidates(newer_op),
         )

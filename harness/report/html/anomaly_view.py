@@ -201,7 +201,7 @@ def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:
     notes = list(anomaly.notes)
     if anomaly.start_states:
         notes.append(f"The state before these operations: {' or '.join(anomaly.start_states)}.")
-    involved = set(anomaly.counterexample).union(*(chain.ops for chain in anomaly.folded_chains))
+    involved = set(anomaly.counterexample)
     if omitted := len(involved - shown_ops) + anomaly.omitted_op_count:
         notes.append(f"Further operations in the contradiction: {omitted:,}.")
     if anomaly.verified is False:

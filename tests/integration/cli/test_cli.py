@@ -386,7 +386,7 @@ def test_failing_run_prints_cause_and_reproduce_command(sample_runs: CompletedCo
     code, out, cwd = sample_runs
     assert code == 1
     assert out.startswith("FAIL  split  (sim, seed 1, ")
-    assert "\n  linearizable  invalid" in out and out.count("Stale read: n2 returned ") == 1
+    assert "\n  linearizable  invalid" in out and out.count(" (stale read") == 1
     assert "\n\nPASS  toy  (" in out and "\n  linearizable  valid\n" in out
     assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1 " in out
     assert "--set system.timeout=500ms" in out
@@ -586,10 +586,8 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     assert code == 1
     (signature,) = json.loads(Path("results/failures.json").read_text())
     assert signature not in first + second + Path("results/index.html").read_text()
-    assert "Reproduce: weaklink run plans/split.yaml" in first.partition("\nnew: Stale read")[2]
-    assert (
-        "Reproduce: weaklink run plans/split.yaml" in second.partition("\nongoing: Stale read")[2]
-    )
+    assert "Reproduce: weaklink run plans/split.yaml" in first.partition("\nnew: ")[2]
+    assert "Reproduce: weaklink run plans/split.yaml" in second.partition("\nongoing: ")[2]
     assert "\n  History:   Seen in 1 run in the latest session, and in 2 since " in second
     assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1" in first
     assert len(list(Path("results/split").glob("2*/history.jsonl"))) == 2

@@ -41,13 +41,13 @@ class Case(NamedTuple):
 CASES = {
     "accept": Case("good --reason harmless", "", EXIT_USAGE),  # It has not been searched.
     "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
-    "check": Case("latest", "Stale read", EXIT_FAILED),
+    "check": Case("latest", "stale read", EXIT_FAILED),
     "doctor": Case("", "compiled kernels"),
     "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
-    "github": Case("", "Stale read"),
+    "github": Case("", "stale read"),
     "list": Case("", "stale"),
     "maelstrom": Case("test -w echo --bin maelstrom/echo.py --time-limit 2 --rate 200", "PASS"),
-    "merge": Case("results --results-dir merged", "Stale read", EXIT_FAILED),
+    "merge": Case("results --results-dir merged", "stale read", EXIT_FAILED),
     "replay": Case("latest", "identical", EXIT_FAILED),
     "report": Case("latest", "report.html"),
     "run": Case("good", "PASS"),

@@ -11,8 +11,6 @@ from weaklink.checker.linearizability.explain.counterexample import (
     MAX_LISTED_OPS,
     ViolationExplanation,
     build_explanation,
-    real_time_edge,
-    real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
@@ -27,7 +25,6 @@ from weaklink.checker.linearizability.monitors.counter_bounds import (
     TOO_HIGH,
     TOO_LOW,
 )
-from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -48,7 +45,7 @@ def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | N
         op for op in earlier_ops if op.f == culprit.f == "increment" and op.value and culprit.value
     )
     if any(op.result == returned for op in increments):
-        return f"lost update: two increments both returned {returned}"
+        return f"two increments both returned {returned} (lost update)"
     if returned > upper:
         return f"the counter is too high: {subject}, but at most {upper:,} had been added"
     if returned < lower:
@@ -120,15 +117,13 @@ def explain_violation(
     kind = violation.kind
     if kind != OUT_OF_ORDER:
         code, sentence = _describe_mismatch(history, violation)
-        return build_explanation(code, ops, (), sentence, kind)
+        return build_explanation(code, ops, sentence, kind)
     high, low = violation.ops[:2]
     sentence = phrases.format_after(history, low, high)
     if low.f != "read":
         sentence += f", though {describe_op(history, low).request_text} must be ordered first"
     sentence += phrases.evidence_suffix(history, last_op, (high, low))
-    explanation = build_explanation(
-        FindingCode.REAL_TIME_CONFLICT, ops, _cycle_edges(violation), sentence, kind
-    )
+    explanation = build_explanation(FindingCode.REAL_TIME_CONFLICT, ops, sentence, kind)
     return replace(explanation, culprit=low) if low.f == "read" and low.is_certain else explanation
 
 
@@ -139,10 +134,10 @@ def explain_bounds_violation(history: History, violation: Contradiction) -> Viol
     op_text = describe_op(history, ops[-1]).full_text
     if kind == TOO_HIGH:
         sentence = f"{op_text}, which is more than was added"
-        return build_explanation(FindingCode.COUNTER_TOO_HIGH, ops, (), sentence, kind)
+        return build_explanation(FindingCode.COUNTER_TOO_HIGH, ops, sentence, kind)
     if kind == TOO_LOW:
         sentence = f"{op_text}, which is less than was added"
-        return build_explanation(FindingCode.COUNTER_TOO_LOW, ops, (), sentence, kind)
+        return build_explanation(FindingCode.COUNTER_TOO_LOW, ops, sentence, kind)
 
     earlier, *increments, later = ops
     sentence = phrases.format_after(history, later, earlier)
@@ -151,9 +146,7 @@ def explain_bounds_violation(history: History, violation: Contradiction) -> Viol
     else:
         sentence += ", though no operation decreases the counter"
     shown = [earlier, *increments[: MAX_LISTED_OPS - 2], later]
-    explanation = build_explanation(
-        FindingCode.COUNTER_TOO_LOW, shown, real_time_edges(shown), sentence, kind
-    )
+    explanation = build_explanation(FindingCode.COUNTER_TOO_LOW, shown, sentence, kind)
     return replace(explanation, required_ids=frozenset(op.op_id for op in ops))
 
 
@@ -198,21 +191,3 @@ def _describe_divergence(a: Any, b: Any) -> str:
     right = formatting.format_value(b[index])
     prefix = "neither list is a prefix of the other"
     return f"{prefix}; at position {index + 1}, one has {left} and the other has {right}"
-
-
-def _cycle_edges(violation: Contradiction) -> tuple[DependencyEdge, ...]:
-    """Return the plot edges of a cycle between two counter or list operations.
-
-    One operation returned before the other was called, but their results imply the opposite order.
-    """
-    high, low = violation.ops[:2]
-    rt_edge = real_time_edge(high.op_id, low.op_id)
-    if len(violation.ops) == 3:
-        update = violation.ops[2]
-        unseen_edge = DependencyEdge(low.op_id, update.op_id, "unseen")
-        return rt_edge, unseen_edge, DependencyEdge(update.op_id, high.op_id, "seen")
-    if low.f == "read":
-        return rt_edge, DependencyEdge(low.op_id, high.op_id, "unseen")
-    if high.f == "read":
-        return rt_edge, DependencyEdge(low.op_id, high.op_id, "seen")
-    return rt_edge, DependencyEdge(low.op_id, high.op_id, "order")

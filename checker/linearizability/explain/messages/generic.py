@@ -6,15 +6,12 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any
 
-from msgspec.structs import replace
-
 from weaklink.checker.linearizability.encode.operations import Operation, select_ops
 from weaklink.checker.linearizability.explain.counterexample import (
     MAX_LISTED_OPS,
+    SEARCH_VIOLATION_KIND,
     Counterexample,
     ViolationExplanation,
-    find_writes_of,
-    real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import (
     counters_and_lists,
@@ -29,15 +26,12 @@ from weaklink.checker.linearizability.explain.messages.phrases import HeadlineCo
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, step_ignoring_result
 from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
-from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key, values_equal
 
-SEARCH_VIOLATION_KIND = "no linearization"
 NO_ORDER_SUFFIX = ", which no order of the operations allows"
-OP_NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
 MAX_LISTED_STATES = 6  # Per message.
 MAX_SOURCE_CANDIDATES = 500  # Operations tested as the source of the last one's result.
 
@@ -48,6 +42,8 @@ def format_headline(context: HeadlineContext) -> str:
     Registers, counters, sets, queues and some other models have their own wording. Any other
     violation gets a generic summary.
     """
+    if context.explanation.headline:
+        return context.explanation.headline
     specific = None
     if registers.is_register(context):
         specific = registers.format_headline(context)
@@ -63,7 +59,7 @@ def format_headline(context: HeadlineContext) -> str:
         specific = versions.format_headline(context)
     f = context.history.ops[context.culprit.op_id].f
     outcome = str(describe_op(context.history, context.culprit).outcome).rstrip(",")
-    subject = phrases.with_article(OP_NOUNS.get(f, f)) + (
+    subject = phrases.with_article(phrases.OP_NOUNS.get(f, f)) + (
         f" through {context.serving_node()}" if context.serving_node() else ""
     )
     return specific or f"{subject} {outcome}, though no order of the operations allows it"
@@ -72,18 +68,16 @@ def format_headline(context: HeadlineContext) -> str:
 def explain_counterexample(
     history: History,
     model: Model,
-    prefix: Sequence[Operation],
     example: Counterexample,
     last_op: Operation,
     related_op: Operation | None,
     states: Sequence[Any],
 ) -> ViolationExplanation:
-    """Build the message and plot edges for a counterexample that ends with `last_op`.
+    """Build the message for a counterexample that ends with `last_op`.
 
     Args:
         history: The full history, used to describe operations.
         model: The model that the operations violate.
-        prefix: All of the key's operations up to the return of `last_op`.
         example: The counterexample.
         last_op: The operation whose return revealed the violation.
         related_op: An operation with the same result, or the transaction that `last_op` read from,
@@ -124,15 +118,9 @@ def explain_counterexample(
     shown = (
         example.ops if len(example.ops) <= MAX_LISTED_OPS else _select_shown_ops(example, last_op)
     )
-    rt_edges = real_time_edges([op for op in shown if op in required])
-    edges = (
-        *(replace(edge, label="") for edge in rt_edges),
-        *_unique_write_read_edges(model, prefix, shown),
-    )
     return ViolationExplanation(
         code,
         tuple(shown),
-        edges,
         sentence,
         SEARCH_VIOLATION_KIND,
         start_states=tuple(map(model.format_state, example.start_states))
@@ -194,34 +182,6 @@ def _describe_self_contradiction(op: Operation) -> str:
     return ""
 
 
-def _unique_write_read_edges(
-    model: Model, prefix: Sequence[Operation], shown_ops: Sequence[Operation]
-) -> tuple[DependencyEdge, ...]:
-    """Return plot edges that link each read in `shown_ops` to the write that it saw.
-
-    `prefix` is the key's history up to the violation. A read gets an edge only if exactly one
-    operation in `prefix` wrote its value, and that operation is also in `shown_ops`. Reads of the
-    initial value get no edge.
-    """
-    edges = []
-    for read in shown_ops:
-        if read.f not in READ_OPS or read.result is UNKNOWN:
-            continue
-        writers = find_writes_of(prefix, read.result)
-        is_initial = model.step(model.initial(), read.f, read.value, read.result) is not None
-        if (
-            len(writers) == 1
-            and not is_initial
-            and writers[0].op_id in {op.op_id for op in shown_ops}
-        ):
-            edges.append(
-                DependencyEdge(
-                    writers[0].op_id, read.op_id, "wr", formatting.format_value(read.result)
-                )
-            )
-    return tuple(edges)
-
-
 def find_duplicate_result(
     model: Model, prefix: Sequence[Operation], last_op: Operation
 ) -> Operation | None:
@@ -275,23 +235,6 @@ def find_source_txn(
         if _is_legal_in_any(model, _step_ignoring_result(model, example.start_states, op), last_op):
             return op
     return None
-
-
-def source_edges(
-    model: Model, example: Counterexample, source: Operation | None, last_op: Operation
-) -> tuple[DependencyEdge, ...]:
-    """Return the plot edges that show that `last_op` read what `source` wrote.
-
-    Both operations are transactions, and `example` is the counterexample being plotted. If `source`
-    could also have read what `last_op` wrote, an edge in the opposite direction is included. There
-    are no edges if `source` is None.
-    """
-    if source is None:
-        return ()
-    edges = [DependencyEdge(source.op_id, last_op.op_id, "wr", "")]
-    if _is_legal_in_any(model, _step_ignoring_result(model, example.start_states, last_op), source):
-        edges.append(DependencyEdge(last_op.op_id, source.op_id, "wr", ""))
-    return tuple(edges)
 
 
 def _step_ignoring_result(model: Model, states: Sequence[Any], op: Operation) -> list[Any]:

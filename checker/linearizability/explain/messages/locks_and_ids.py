@@ -66,6 +66,4 @@ def explain_violation(
     """
     first, second = violation.ops
     sentence = phrases.format_after(history, second, first)
-    return build_explanation(
-        FindingCode.DUPLICATE_RESULT, violation.ops, (), sentence, violation.kind
-    )
+    return build_explanation(FindingCode.DUPLICATE_RESULT, violation.ops, sentence, violation.kind)

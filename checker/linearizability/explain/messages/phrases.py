@@ -14,7 +14,11 @@ from weaklink.checker.models.base import READ_OPS, Model
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import freeze, values_equal
+
+OP_NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
+_PUT_OPS = ("write", "put", "add", "append", "enqueue", "push", "insert")
 
 
 class HeadlineContext(Struct, frozen=True):
@@ -153,7 +157,7 @@ def find_failed_write(history: History, op_id: int, wanted: Any) -> tuple[int | 
     for i, call in other_calls_on_key(history, op_id):
         if i > history.partner[op_id] >= 0:  # Invoked too late to have been observed.
             break
-        if call.is_failed and writes_value(call, wanted):
+        if call.is_failed and writes_value(call.invoke, wanted):
             error_text = "" if call.last_op.error is UNSET else f" ({call.last_op.error})"
             return (
                 i,
@@ -163,13 +167,12 @@ def find_failed_write(history: History, op_id: int, wanted: Any) -> tuple[int | 
     return None, ""
 
 
-def writes_value(call: Call, value: Any) -> bool:
-    """Return whether a call tried to write or add `value`."""
-    f = call.invoke.f
-    argument = call.invoke.value
-    return f in ("write", "cas", "add") and values_equal(
-        freeze(argument[1] if f == "cas" else argument), value
-    )
+def writes_value(invocation: Op, value: Any) -> bool:
+    """Return whether an operation tried to write or add `value`."""
+    argument = invocation.value
+    if invocation.f == "cas" and isinstance(argument, (list, tuple)) and len(argument) == 2:
+        return values_equal(argument[1], value)
+    return invocation.f in _PUT_OPS and values_equal(argument, value)
 
 
 def _normalize_value(value: Any) -> str:

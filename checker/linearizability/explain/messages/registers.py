@@ -7,30 +7,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import (
-    CAS,
-    FAILED_CAS,
-    READ,
-    WRITE,
-    Operation,
-    select_ops,
-)
+from weaklink.checker.linearizability.encode.operations import Operation, select_ops
 from weaklink.checker.linearizability.encode.register_values import UniqueValueRegister
 from weaklink.checker.linearizability.explain.counterexample import (
-    CAS_CHAIN_LABEL,
     ViolationExplanation,
     find_writes_of,
-    real_time_edge,
+    select_by_id,
 )
+from weaklink.checker.linearizability.explain.cycle import OrderRule, ProofCycle
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
-from weaklink.checker.linearizability.explain.story import is_story, select_by_id
+from weaklink.checker.linearizability.explain.story import is_story
 from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.monitors.register import RegisterConflict
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
 from weaklink.checker.models.kv import STRING_MODEL_NAMES
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -48,7 +40,7 @@ def is_register(context: HeadlineContext) -> bool:
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Summarize a register violation in one line, such as "stale read: ..." or "lost write: ...".
+    """Summarize a register violation in one line, ending in a term such as "(stale read)".
 
     Returns None if no specific description fits.
     """
@@ -72,7 +64,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     if _is_initial(model, observed):
         write_count += 1
     if not write_count:
-        if explanation.failed_op_id is not None:
+        if explanation.origin_id is not None:
             return f"{subject}, though the write of that value had failed"
         return f"{subject}, which was never written"
     rivals = (op for op in explanation.ops if op.f == "cas" and op.is_certain and op != culprit)
@@ -81,7 +73,7 @@ def format_headline(context: HeadlineContext) -> str | None:
         and write_count == 1
         and any(values_equal(op.value[0], observed) for op in rivals)
     ):
-        return f"lost update: two compare-and-sets both replaced {value_text}"
+        return f"two compare-and-sets both replaced {value_text} (lost update)"
 
     earlier_ops = (
         op
@@ -98,11 +90,11 @@ def format_headline(context: HeadlineContext) -> str | None:
     if write and (read_count := _count_reads_missing_write(context, write, observed)):
         lost_text = formatting.format_value(write.written_value)
         return (
-            f"lost write: {lost_text} was acknowledged, "
-            f"but all {read_count} later reads returned {value_text}"
+            f"{lost_text} was acknowledged, "
+            f"but all {read_count} later reads returned {value_text} (lost write)"
         )
     text = f"{subject} after {new_text} had been {'read' if newer.f in READ_OPS else 'written'}"
-    return f"stale read: {text}{context.stale_suffix}" if culprit.f in READ_OPS else text
+    return f"{text}{context.stale_suffix} (stale read)" if culprit.f in READ_OPS else text
 
 
 def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_value: Any) -> int:
@@ -180,23 +172,41 @@ def _explain_stale_read(
         f"when {describe_op(history, last_op).full_text}"
     )
     sentence = f"{phrases.format_after(history, read, newer_op)}, and {still_text}"
-    source_edges = (
-        edge for edge in explanation.edges if edge.kind == "wr" or edge.label == CAS_CHAIN_LABEL
-    )
-    edges = (
-        *source_edges,
-        real_time_edge(newer_op.op_id, read.op_id),
-        _anti_dependency_edge(read.op_id, newer_op.op_id),
-    )
     ops = explanation.ops if newer_op in explanation.ops else (newer_op, *explanation.ops)
     return replace(
         explanation,
         code=FindingCode.REAL_TIME_CONFLICT,
         ops=ops,
         sentence=sentence,
-        edges=edges,
         culprit=read,
         newer_op=newer_op,
+    )
+
+
+def describe_opposite_orders(
+    history: History, explanation: ViolationExplanation, cycle: ProofCycle
+) -> ViolationExplanation:
+    """Reword an explanation if its cycle shows that readers saw two writes in opposite orders."""
+    pairs = [
+        (step.earlier, step.observation.op)
+        for step in cycle.steps
+        if step.rule is OrderRule.BEFORE_SOURCE and step.observation and step.later.f == "write"
+    ]
+    reads = {op.op_id for pair in pairs for op in pair if op.f == "read"}
+    if len(pairs) != 2 or len(reads) != 4 or len(cycle.ops) != 6:
+        return explanation
+    clauses = []
+    for first, second in pairs:
+        first_actor = describe_op(history, first).actor
+        second_actor = describe_op(history, second).actor
+        then = "then" if first_actor == second_actor else f"then {second_actor} read"
+        first_value = formatting.format_value(first.result)
+        second_value = formatting.format_value(second.result)
+        clauses.append(f"{first_actor} read {first_value} and {then} {second_value}")
+    return replace(
+        explanation,
+        headline="readers saw two writes in opposite orders",
+        sentence=f"{clauses[0]}, but {clauses[1]}",
     )
 
 
@@ -244,13 +254,7 @@ def _find_overwriter(
     )
 
 
-def _anti_dependency_edge(read_id: int, write_id: int) -> DependencyEdge:
-    return DependencyEdge(read_id, write_id, "rw", "saw an older value than this")
-
-
-# Registers with unique values. An explanation is a cycle of necessary orderings: "rt" is real time,
-# "wr" links a write to a read of its value, "ww" orders two values (by a compare-and-set or a
-# real-time pair), and "rw" links a read to the write that replaced its value.
+# Registers with unique values.
 
 
 def explain_violation(
@@ -271,7 +275,7 @@ class _RegisterConflictExplainer:
     """Builds the explanation of a RegisterConflict.
 
     Methods identify operations by their index in `conflict.values`; a negative index stands for the
-    initial value. `_build_explanation` converts these indices to operation IDs.
+    initial value.
     """
 
     def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
@@ -284,24 +288,10 @@ class _RegisterConflictExplainer:
     def _describe(self, i: int) -> formatting.CallDescription:
         return describe_op(self._history, self._register.ops[i])
 
-    def _build_explanation(
-        self, code: FindingCode, sentence: str, edges: Sequence[DependencyEdge] = ()
-    ) -> ViolationExplanation:
-        """Build the explanation of this violation from a message and the edges to plot.
-
-        The explanation lists the conflicting operations. `edges` refer to operations by their index
-        in the register's history. The result refers to them by operation ID instead.
-        """
+    def _build_explanation(self, code: FindingCode, sentence: str) -> ViolationExplanation:
         ops = self._register.ops
         by_id = {op.op_id: op for op in (*(ops[i] for i in self._involved), self._last_op)}
-        edges = [
-            replace(edge, source=ops[edge.source].op_id, target=ops[edge.target].op_id)
-            for edge in edges
-        ]
-        kind = self._conflict.kind
-        return ViolationExplanation(
-            code, tuple(by_id.values()), tuple(dict.fromkeys(edges)), sentence, kind
-        )
+        return ViolationExplanation(code, tuple(by_id.values()), sentence, self._conflict.kind)
 
     def explain_phantom(self) -> ViolationExplanation:
         """Explain a read of a value that had not been written."""
@@ -326,17 +316,14 @@ class _RegisterConflictExplainer:
                 if failed_id is None
                 else FindingCode.FAILED_WRITE_VISIBLE
             )
-            return replace(self._build_explanation(code, text), failed_op_id=failed_id)
+            return replace(self._build_explanation(code, text), origin_id=failed_id)
 
         call_time = self._history.ops[self._register.ops[writer].op_id].time
         return_time = self._history.ops[self._history.partner[self._last_op.op_id]].time
         gap_text = format_duration(call_time - return_time) + " " if self._history.is_timed else ""
         sentence = f"{text}, {gap_text}before {self._describe(writer).request_text} was called"
         self._involved.insert(0, writer)
-        wr_edge = DependencyEdge(writer, reader, "wr", formatting.format_value(wanted))
-        return self._build_explanation(
-            FindingCode.FUTURE_VALUE, sentence, [real_time_edge(first, writer), wr_edge]
-        )
+        return self._build_explanation(FindingCode.FUTURE_VALUE, sentence)
 
     def _find_writer(self, value_id: int) -> int | None:
         return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
@@ -350,7 +337,7 @@ class _RegisterConflictExplainer:
         """
         op_id = self._last_op.op_id
         call = phrases.get_call(self._history, self._last_op.op_id)
-        if call.is_failed and phrases.writes_value(call, wanted):
+        if call.is_failed and phrases.writes_value(call.invoke, wanted):
             return ", which no other operation tried to write"
         if already_stated:
             return phrases.similar_value_hint(self._history, op_id, wanted)
@@ -385,7 +372,7 @@ class _RegisterConflictExplainer:
         if self._conflict.witnesses:
             evidence = ", ".join(self._describe(i).full_text for i in self._conflict.witnesses)
             sentence += f"; the outcome of indeterminate operations follows from {evidence}"
-        return self._build_explanation(code, sentence, self._reads_from_edges(self._involved))
+        return self._build_explanation(code, sentence)
 
     def explain_block_cycle(self) -> ViolationExplanation:
         """Explain a violation in which each of two values must precede the other.
@@ -395,58 +382,8 @@ class _RegisterConflictExplainer:
         """
         first = self._conflict.first_edge
         second = self._conflict.second_edge
-        edges = self._reads_from_edges(self._involved)
-        for (a, b), (c, back) in ((first, second), (second, first)):
-            edges += self._forced_edges(a, b) + self._overwrite_edges(a, c, back)
         return self._build_explanation(
-            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs(first, second), edges
-        )
-
-    def _forced_edges(self, earlier: int, later: int) -> list[DependencyEdge]:
-        """Return the plot edges that show the consequences of `earlier` preceding `later`.
-
-        Both are operation indices, and `earlier` returned before `later` was called. So the value
-        that `earlier` wrote or saw must have been written before the value of `later`. One edge
-        connects those two writes. A real-time edge connects the operations themselves, unless they
-        are those writes.
-
-        If `later` is the read that revealed the violation, only the real-time edge is returned.
-        """
-        before = self._find_value_writer(earlier)
-        after = self._find_value_writer(later)
-        edges = []
-        if before is not None and after is not None and not self._is_failing_reader(later):
-            edges.append(self._version_order_edge(before, after, (earlier, later)))
-        if earlier >= 0 and ((before, after) != (earlier, later) or self._is_failing_reader(later)):
-            edges.append(real_time_edge(earlier, later))
-        return edges
-
-    def _overwrite_edges(self, a: int, c: int, back: int) -> list[DependencyEdge]:
-        """Return a plot edge showing that a value was in use before a write replaced it.
-
-        The arguments are operation indices. Operations `a` and `back` use values from one chain of
-        compare-and-sets. Operation `c` uses the value of a write that must follow that whole chain.
-
-        The edge leads to that write. It starts at `back` if `back` is the read that revealed the
-        violation, and otherwise at the writer of the value that `back` uses. The result is a list
-        with that one edge, or an empty list if the edge is not needed.
-        """
-        after = self._find_value_writer(c)
-        if after is None or back < 0:
-            return []
-        if self._is_failing_reader(back):
-            return [_anti_dependency_edge(back, after)]
-        before = self._find_value_writer(a)
-        chained = self._find_value_writer(back)
-        if chained is None or chained == before:
-            return []
-        label = "no write can come between chained compare-and-sets"
-        return [DependencyEdge(chained, after, "rw", label)]
-
-    def _is_failing_reader(self, i: int) -> bool:
-        """Return whether operation `i` is the violating read or compare-and-set."""
-        return (
-            self._register.ops[i].op_id == self._last_op.op_id and self._register.kind[i] != WRITE
+            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs(first, second)
         )
 
     def explain_chain_inversion(self) -> ViolationExplanation:
@@ -456,84 +393,28 @@ class _RegisterConflictExplainer:
         on the newer value returned before an operation on the older value was called.
         """
         later, earlier = self._conflict.first_edge
-        edges = [*self._reads_from_edges(self._involved), real_time_edge(later, earlier)]
-        if self._register.kind[earlier] == READ:  # Otherwise the chain itself closes the cycle.
-            reg = self._register
-            indices = self._conflict.ops
-            replacing = (
-                i for i in indices if reg.kind[i] == CAS and reg.old[i] == reg.old[earlier]
-            )
-            edges += [_anti_dependency_edge(earlier, i) for i in replacing]
         return self._build_explanation(
-            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs((later, earlier)), edges
+            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs((later, earlier))
         )
 
     def explain_spurious_failure(self) -> ViolationExplanation:
         """Explain a compare-and-set that failed although its expected value was always present."""
         early, failed_cas = self._conflict.first_edge
-        edges = self._reads_from_edges(self._conflict.ops)
         phrase = self._describe(failed_cas)
         value = formatting.format_value(self._register.ops[failed_cas].value[0])
         sentence = f"{phrase.full_text}, though the value was {value} all that time"
         if early >= 0:
-            edges.append(real_time_edge(early, failed_cas))
             sentence += (
                 f": {self._describe(early)} had completed before the compare-and-set was called"
             )
         if self._conflict.second_edge:
             late = self._describe(self._conflict.second_edge[1])
-            edges.append(real_time_edge(failed_cas, self._conflict.second_edge[1]))
             sentence += f", and {late} was called after the compare-and-set had returned"
         else:
             sentence += (
                 ", and nothing else can have been written before the compare-and-set returned"
             )
-        return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence, edges)
-
-    def _reads_from_edges(self, indices: Sequence[int]) -> list[DependencyEdge]:
-        """Return plot edges from writers to the operations that saw their values.
-
-        Only the operations at `indices` are considered. Each edge leads from a write to a read or a
-        successful compare-and-set that saw the written value.
-        """
-        reg = self._register
-        writer_by_value = {reg.new[i]: i for i in indices if reg.new[i] >= 0}
-        edges = []
-        for i in indices:
-            source = writer_by_value.get(reg.old[i])
-            if source is None or source == i or reg.kind[i] == FAILED_CAS:
-                continue
-            if reg.kind[i] == CAS:
-                edges.append(DependencyEdge(source, i, "ww", CAS_CHAIN_LABEL))
-            else:
-                edges.append(
-                    DependencyEdge(source, i, "wr", formatting.format_value(reg.ops[i].result))
-                )
-        return edges
-
-    def _version_order_edge(self, before: int, after: int, pair: tuple[int, int]) -> DependencyEdge:
-        """Create a plot edge stating that the write `before` preceded the write `after`.
-
-        The label cites the evidence: `pair[0]` returned before `pair[1]` was called.
-        """
-        earlier, later = (self._describe_with_value(i) if i >= 0 else "the start" for i in pair)
-        label = f"{earlier} returned before {later} was called"
-        return DependencyEdge(
-            before, after, "ww", "was written before" if (before, after) == pair else label
-        )
-
-    def _describe_with_value(self, i: int) -> str:
-        """Describe operation `i`, including the returned value if it is a read."""
-        text = self._describe(i).request_text
-        if self._register.kind[i] != READ:
-            return text
-        return f"{text} → {formatting.format_value(self._register.ops[i].result)}"
-
-    def _find_value_writer(self, i: int) -> int | None:
-        """Return the index of the writer of the value that operation `i` wrote or saw."""
-        if i < 0 or self._register.new[i] >= 0:
-            return i if i >= 0 else None
-        return self._find_writer(self._register.old[i])
+        return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence)
 
     def _describe_real_time_pairs(self, *pairs: tuple[int, ...]) -> str:
         """Return a sentence that explains the violation by real-time order.

@@ -11,7 +11,6 @@ from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
     ViolationExplanation,
     build_explanation,
-    real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
@@ -25,7 +24,6 @@ from weaklink.checker.linearizability.monitors.sets import (
 )
 from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.collections import element_keys
-from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -66,9 +64,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     known_keys = set(added)
     if unexpected := [value for value in result if value_key(value) not in known_keys]:
         reason = (
-            "was never added"
-            if explanation.failed_op_id is None
-            else "only a failed operation added"
+            "was never added" if explanation.origin_id is None else "only a failed operation added"
         )
         return f"{subject} returned {formatting.format_value(unexpected[0])}, which {reason}"
     if len(seen_keys) < len(seen) and len(known_keys) == len(added):
@@ -141,10 +137,8 @@ def explain_violation(
                 if failed_id is None
                 else FindingCode.FAILED_WRITE_VISIBLE
             )
-    explanation = build_explanation(code, (*violation.ops, last_op), (), sentence, violation.kind)
-    return replace(
-        explanation, edges=tuple(_build_edges(violation, explanation.ops)), failed_op_id=failed_id
-    )
+    explanation = build_explanation(code, (*violation.ops, last_op), sentence, violation.kind)
+    return replace(explanation, origin_id=failed_id)
 
 
 def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, int | None]:
@@ -213,34 +207,3 @@ def _describe_lost(history: History, violation: Contradiction, last_op: Operatio
         )
     ops_text = f"{len(violation.ops)} operations on {value_text}"
     return f"{phrase.full_text}, which no order of the {ops_text} allows"
-
-
-def _build_edges(violation: Contradiction, ops: tuple[Operation, ...]) -> list[DependencyEdge]:
-    """Return the plot edges for a set violation.
-
-    They show the real-time order of the operations, and whether each read or lookup saw each add.
-    """
-    edges = real_time_edges(violation.ops)
-    for add in ops:
-        if add.f != "add":
-            continue
-        value_text = formatting.format_value(add.value)
-        for op in ops:
-            is_present = _reports_present(op, add)
-            if is_present:
-                edges.append(DependencyEdge(add.op_id, op.op_id, "seen", value_text))
-            elif is_present is False and violation.kind != WRONG_MEMBERSHIP:
-                edges.append(
-                    DependencyEdge(op.op_id, add.op_id, "unseen", f"did not find {value_text}")
-                )
-    return edges
-
-
-def _reports_present(op: Operation, add: Operation) -> bool | None:
-    """Return whether `op` reported the element of `add` as present, or None if it did not say."""
-    if not op.is_certain:
-        return None
-    if op.f == "read":
-        return value_key(add.value) in element_keys(op.result)
-    is_lookup = op.f == "contains" and value_key(op.value) == value_key(add.value)
-    return bool(op.result) if is_lookup else None

@@ -36,7 +36,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     Return None if this kind of violation has no specific headline.
     """
     if context.explanation.kind == append_only.OUT_OF_ORDER and context.culprit.f in READ_OPS:
-        return f"stale read: {context.serving_node() or 'a read'} returned an old version"
+        return f"{context.serving_node() or 'a read'} returned an old version (stale read)"
     return {
         append_only.DUPLICATE: "two writes were given the same version",
         CONFLICTING_VALUES: "one version had two different values",
@@ -56,7 +56,7 @@ def explain_violation(
         return counters_and_lists.explain_violation(history, violation, last_op)
     sentence = _describe_violation(history, violation, last_op)
     code = _CODE_BY_KIND.get(violation.kind, FindingCode.UNWRITTEN_VALUE)
-    return build_explanation(code, (*violation.ops, last_op), (), sentence, violation.kind)
+    return build_explanation(code, (*violation.ops, last_op), sentence, violation.kind)
 
 
 def _describe_violation(history: History, violation: Contradiction, last_op: Operation) -> str:

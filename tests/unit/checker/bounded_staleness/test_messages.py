@@ -32,10 +32,10 @@ def test_time_staleness_is_measured_from_the_overwrite() -> None:
         "acknowledged; reads may be at most 18 ms behind"
     )
     assert result.summary == (
-        "stale read: a read returned 2 after 3 had been written, more than 18 ms earlier"
+        "a read returned 2 after 3 had been written, more than 18 ms earlier (stale read)"
     )
     labels = [e.label for e in result.anomalies[0].edges if e.kind == "rt"]
-    assert labels == ["had returned more than 18 ms before"]
+    assert labels == ["B finished 19 ms before C began. Reads may be only 18 ms behind."]
 
 
 def test_version_staleness_is_counted_at_invocation() -> None:

@@ -92,7 +92,7 @@ def test_unexpected_element_is_shown_with_its_failed_add() -> None:
     result = check_lost_writes(("add", "ok", 1), ("add", "fail", 7), ("elements", "ok", [1, 7]))
     assert result.message and result.message.endswith("the add of 7 was reported as failed")
     (anomaly,) = result.anomalies
-    assert [(edge.source, edge.target) for edge in anomaly.edges] == [(2, 4)]
+    assert (anomaly.counterexample, anomaly.edges) == ((2, 4), ())
 
 
 def test_set_to_which_nothing_was_added_is_unknown() -> None:

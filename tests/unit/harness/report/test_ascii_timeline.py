@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.checker import Anomaly, DependencyEdge, FoldedChain
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
 from weaklink.harness.history.history import History
 from weaklink.harness.report.ascii_timeline import anomaly_to_dict, format_timeline
 from weaklink.harness.report.plots.swimlanes import index_calls
@@ -43,7 +43,7 @@ def test_timeline_needs_only_the_counterexample_calls(
     )
 
 
-def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> None:
+def test_start_states_and_irrelevant_response_are_marked(builder: Any) -> None:
     b = builder
     first = b.add_op(0, "write", 1, 10, 20)
     links = [b.add_op(0, "cas", [n, n + 1], 20 * n + 10, 20 * n + 20) for n in (1, 2, 3)]
@@ -55,8 +55,6 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
         DependencyEdge(read, links[-1], "rw", "C saw A."),
     ]
     base_anomaly = b.build_anomaly(history, core, read, edges, "said")
-    hidden = tuple(b.history_index(link) for link in links[:-1])
-    chain = FoldedChain(b.history_index(first), b.history_index(links[-1]), hidden)
     anomaly = Anomaly(
         base_anomaly.description,
         base_anomaly.violating_op,
@@ -65,15 +63,13 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
         base_anomaly.window,
         base_anomaly.edges,
         verified=True,
-        folded_chains=(chain,),
         optional_ops=(b.history_index(first),),
         start_states=("1", "another value"),
     )
     text = format_timeline(anomaly, index_calls(history))
     assert text[0] == (
-        "3 operations and 2 compare-and-sets between them that cannot be put in any "
-        "valid order, from any starting "
-        "state (checked in isolation):"
+        "3 operations that cannot be put in any valid order, from any starting state "
+        "(checked in isolation):"
     )
     assert text[1].endswith("may already have taken effect")
     assert text[-2:] == [

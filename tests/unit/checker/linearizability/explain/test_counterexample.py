@@ -54,12 +54,8 @@ def to_history(records: list[unique_collections.TimedOp]) -> History:
 
 
 def counterexample_history(history: History, anomaly: Anomaly) -> History:
-    """Return the history restricted to the counterexample and its folded chains."""
-    kept = {
-        *anomaly.counterexample,
-        anomaly.violating_op,
-        *(op for fold in anomaly.folded_chains for op in fold.ops),
-    }
+    """Return the history restricted to the counterexample."""
+    kept = {*anomaly.counterexample, anomaly.violating_op}
     ops = history.ops
     partner = history.partner
     return History([op for i, op in enumerate(ops) if i in kept or partner[i] in kept])
@@ -80,9 +76,7 @@ def test_every_counterexample_is_verified(name: str, seeds: Seeds) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "cas-register"])
-def test_register_counterexample_has_at_most_six_ops_besides_chains(
-    name: str, seeds: Seeds
-) -> None:
+def test_register_counterexample_has_at_most_six_ops(name: str, seeds: Seeds) -> None:
     checked = 0
     for history, anomaly in find_anomalies(
         name, (random_history(name, seed) for seed in seeds(100))

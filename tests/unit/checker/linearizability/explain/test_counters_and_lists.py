@@ -43,9 +43,9 @@ def test_non_monotonic_reads_are_explained_with_a_cycle() -> None:
 
 def test_diverging_lists_are_explained() -> None:
     assert cause_or_verdict(
-        ok_op(0, 1, 0, "append", 1),
-        ok_op(0, 1, 1, "append", 2),
-        ok_op(2, 3, 0, "read", [1, 2]),
+        ok_op(0, 9, 2, "append", 1),
+        ok_op(0, 9, 3, "append", 2),
+        ok_op(2, 3, 0, "read", [1]),
         ok_op(2, 4, 1, "read", [2]),
     ).endswith(
         "neither list is a prefix of the other; at position 1, one has 2 and the other has 1"

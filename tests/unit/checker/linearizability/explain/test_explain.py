@@ -49,9 +49,10 @@ def test_stale_read_explanation_names_process_time_and_write() -> None:
         "read by process 3 through n2 returned 4 at 12.31 s, "
         "312 ms after write 7 by process 1 through n1 had been acknowledged"
     )
-    assert (anomaly.violating_op, anomaly.counterexample, anomaly.key) == (4, (0, 4, 2), None)
+    assert (anomaly.violating_op, anomaly.counterexample, anomaly.key) == (4, (0, 2, 4), None)
     assert anomaly.window == (1 * MS, 12_312 * MS)
-    assert edge_set(anomaly) == {(0, "wr", 4), (0, "ww", 2), (4, "rw", 2), (2, "rt", 4)}
+    assert edge_set(anomaly) == {(4, "rw", 2), (2, "rt", 4)}
+    assert [edge.evidence for edge in anomaly.edges] == [(), (0,)]
 
 
 def test_active_fault_is_named() -> None:
@@ -175,7 +176,7 @@ def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
             ok_op(4, 5, 2, "read", 5),
         )
     )
-    assert twice.counterexample == (4, 0, 2)
+    assert twice.counterexample == (0, 2, 4)
     assert twice.description.endswith(
         "was written only once; the outcome of indeterminate operations follows from read "
         "by process 2 returned 5 at 5 ms"
@@ -218,7 +219,8 @@ def test_long_read_lists_all_possible_values() -> None:
     """The list includes values overwritten during the read, and values that no client saw."""
     anomaly = first_anomaly(
         build_history(
-            ok_op(0, 1, 0, "write", 1),
+            ok_op(0, 0.2, 0, "write", 9),
+            ok_op(0.5, 1, 0, "write", 1),
             ok_op(2, 20, 1, "read", 9),
             ok_op(3, 4, 0, "write", 2),
             ok_op(5, 6, 0, "write", 1),
@@ -243,7 +245,7 @@ def test_read_late_in_long_history_lists_all_possible_values() -> None:
 def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) -> None:
     model = MODELS[name]()
     checked = 0
-    default_seeds = [*range(200), 451613924]  # In the last, two reads return at the same time.
+    default_seeds = [*range(600), 451613924]  # In the last, two reads return at the same time.
     for seed in seeds(default_seeds):
         history = linearizability.SmallHistoryGenerator(
             random.Random(f"possible/{name}/{seed}"), model, name
@@ -269,7 +271,7 @@ def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) ->
         assert legal == named & {formatting.format_value(value) for value in candidates}, (
             history.ops
         )
-    assert checked > seeds.case_count / 40
+    assert checked > seeds.case_count / 120
 
 
 @pytest.mark.slow
@@ -279,7 +281,7 @@ def test_indeterminate_writes_stay_out_of_counterexample() -> None:
     anomaly = first_anomaly(
         build_history(*indeterminate, *writes, ok_op(8_000, 8_001, 1, "read", 0))
     )
-    assert (len(anomaly.counterexample), anomaly.omitted_op_count, anomaly.verified) == (2, 0, True)
+    assert (len(anomaly.counterexample), anomaly.omitted_op_count, anomaly.verified) == (3, 0, True)
 
 
 def test_other_models_are_explained_too() -> None:

@@ -49,28 +49,36 @@ ENQUEUE_2 = ("enqueue", 2)
 DEQUEUE_1 = ("dequeue", None, 1)
 
 HEADLINES = [
-    ("register", [WRITE_1, WRITE_2, read(1)], "stale read: n1 returned 1 after 2 had been written"),
+    (
+        "register",
+        [WRITE_1, WRITE_2, read(1)],
+        "n1 returned 1 after 2 had been written (stale read)",
+    ),
     (
         "register",
         [WRITE_1, WRITE_1, WRITE_2, read(1)],
-        "stale read: n1 returned 1 after 2 had been written",
+        "n1 returned 1 after 2 had been written (stale read)",
     ),
-    ("register", [WRITE_1, read(None)], "stale read: n1 returned nothing after 1 had been written"),
+    (
+        "register",
+        [WRITE_1, read(None)],
+        "n1 returned nothing after 1 had been written (stale read)",
+    ),
     (
         "register",
         [WRITE_1, WRITE_2, read(1), read(1)],
-        "lost write: 2 was acknowledged, but all 2 later reads returned 1",
+        "2 was acknowledged, but all 2 later reads returned 1 (lost write)",
     ),
     (
         "register",
         [WRITE_1, WRITE_2, read(1), read(1), read(2)],
-        "stale read: n1 returned 1 after 2 had been written",
+        "n1 returned 1 after 2 had been written (stale read)",
     ),
     ("register", [WRITE_1, read(7)], "n1 returned 7, which was never written"),
     (
         "cas-register",
         [WRITE_1, ("cas", [1, 2]), ("cas", [1, 3])],
-        "lost update: two compare-and-sets both replaced 1",
+        "two compare-and-sets both replaced 1 (lost update)",
     ),
     (
         "cas-register",
@@ -87,7 +95,7 @@ HEADLINES = [
         [INCREMENT, read(3)],
         "the counter is too high: n1 returned 3, but at most 1 had been added",
     ),
-    ("counter", [("increment", 1, 1)] * 2, "lost update: two increments both returned 1"),
+    ("counter", [("increment", 1, 1)] * 2, "two increments both returned 1 (lost update)"),
     (
         "set",
         [("add", 1), ("add", 2), ("add", 3), read([2])],
@@ -140,7 +148,7 @@ def test_headline_says_what_happened_to_the_data(model: str, ops: list[Any], exp
 def test_write_is_not_called_lost_where_only_another_node_was_read() -> None:
     reads = [ok_op(t, t + 1, 1, "read", None, node="n2") for t in (5, 7)]
     result = check_invalid("register", ok_op(0, 1, 0, "write", 1, node="n1"), *reads)
-    assert result.summary.startswith("stale read: n2 ")
+    assert result.summary == "n2 returned nothing after 1 had been written (stale read)"
 
 
 @pytest.mark.parametrize("before", [[], ok_op(0, 1, 9, "write", 15)], ids=["unique", "searched"])
@@ -159,7 +167,7 @@ def test_disagreeing_reads_blame_the_one_with_the_older_value(
     (anomaly,) = check_invalid("register", *parts).anomalies
     assert build_history(*parts).ops[anomaly.violating_op].process == 11
     assert anomaly.description.startswith("read by process 11 through n2 returned 15 at ")
-    assert anomaly.headline.startswith("stale read: n2 returned 15 after 16 had been ")
+    assert anomaly.headline.startswith("n2 returned 15 after 16 had been ")
 
 
 def test_counter_says_how_many_increments_were_possible() -> None:

@@ -17,6 +17,7 @@ from weaklink import MODELS, CasRegisterModel, KvAppendModel, MutexModel, Regist
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.explain import explain
 from weaklink.checker.linearizability.explain.counterexample import make_observer_predicate
 from weaklink.checker.linearizability.explain.story import StoryFinder
 from weaklink.checker.models.base import Model
@@ -102,7 +103,9 @@ def test_list_state_shows_all_appended_elements() -> None:
 def test_counterexample_from_mid_history_marks_state_as_assumed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(StoryFinder, "find", lambda *args: None)  # A story assumes no state.
+    # Neither a cycle nor a story assumes a state.
+    monkeypatch.setattr(explain, "explain_by_inference", lambda *args: None)
+    monkeypatch.setattr(StoryFinder, "find", lambda *args: None)
     many = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(40)]
     reads = [ok_op(2 * i + 1.2, 2 * i + 1.5, 1, "read", i % 2) for i in range(40)]
     partials = partial_linearizations(
@@ -233,10 +236,11 @@ def test_lock_state_includes_release_outside_counterexample() -> None:
 
 def test_register_state_includes_write_outside_counterexample() -> None:
     writes = [("write", value) for value in (1, 2, 1, 3)]
-    story, whole = partial_linearizations(
+    partials = partial_linearizations(
         sequential_history(*writes, ("cas", [3, 2]), ("read", None, 1)), "cas-register"
     )
-    for partial in (story, whole):
+    assert partials
+    for partial in partials:
         assert partial.illegal_next_ops[0].reason == "returned 1, but the value is 2"
 
 

@@ -121,7 +121,7 @@ def test_transaction_that_reveals_increment_semantics_is_cited() -> None:
 
 def printed_rows(explained: ExplainedHistory) -> dict[int, str]:
     """Return the printed timeline rows, keyed by the index of the operation's invocation."""
-    printed = [line for line in explained.text if re.match(r" ?\d+  process ", line)]
+    printed = [line for line in explained.text if re.match(r" ?[A-Z]  process ", line)]
     calls = index_calls(explained.history)
     found = dict(
         zip(sorted(explained.anomaly.counterexample)[-len(printed) :], printed, strict=True)
@@ -137,8 +137,8 @@ def printed_rows(explained: ExplainedHistory) -> dict[int, str]:
 def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
     """Return the responses that the explanation cites, keyed by history index.
 
-    A response is cited by its row (unless it is marked irrelevant), by a chain between two rows, or
-    by a note that covers all operations of its kind.
+    A response is cited by its row (unless it is marked irrelevant), or by a note that covers all
+    operations of its kind.
     """
     ops = explained.history.ops
     partner = explained.history.partner
@@ -154,18 +154,6 @@ def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
             responses[partner[i]] = (
                 replace(completion, value=None) if is_bare and not is_noted else completion
             )
-    for first, count in re.findall(r"(\d+) before \d+ .*a chain of (\d+) compare-and-sets", text):
-        link = ops[list(shown)[int(first) - 1]]
-        for _ in range(int(count)):
-            value = link.value[1] if link.f == "cas" else link.value
-            (i,) = (
-                i
-                for i in explained.history.invocation_indices
-                if (ops[i].f, ops[i].key) == ("cas", link.key) and ops[i].value[0] == value
-                if any(i in fold.ops for fold in explained.anomaly.folded_chains)
-            )
-            link = ops[i]
-            responses.update({partner[i]: ops[partner[i]]} if partner[i] >= 0 else {})
     kinds = re.search(r"responses to other operations \((.*)\)", text)
     fs = kinds[1].split(", ") if kinds else ()
     return responses | {i: op for i, op in enumerate(ops) if op.type != INVOKE and op.f in fs}
@@ -271,6 +259,7 @@ def test_explanations_use_the_terms_of_the_model(
         message = "\n".join(
             [anomaly.headline, anomaly.description, *explained.text, *legend, *page]
         )
+        message = re.sub(r"\((reads-from|version order)\)", "", message)  # Terms of the field.
         assert not re.search(forbidden, message), message
 
 

@@ -1,4 +1,4 @@
-"""Counterexamples of registers read as a story, also when values repeat.
+"""A register's counterexample that has no cycle reads as a story.
 
 The oracle here tries every order of the generated operations, and shares no code with the checker.
 """
@@ -18,9 +18,15 @@ from tests.support.builders.histories import history_from_rows
 from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.linearizability.explain import story
+from weaklink.checker.linearizability.explain import from_cycle, story
 from weaklink.checker.linearizability.explain.messages.stories import PROOF_ONLY_NOTE
 from weaklink.harness.contracts.checker import Anomaly
+
+
+@pytest.fixture(autouse=True)
+def find_no_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make every violation of an order need a story. Few small histories do otherwise."""
+    monkeypatch.setattr(from_cycle, "find_cycle", lambda *args: None)
 
 
 class Attempt(NamedTuple):
@@ -113,16 +119,19 @@ def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     anomaly, by_index = explain(attempts, model)
     marked = by_index[anomaly.violating_op]
     shown = {by_index[index] for index in anomaly.counterexample}
-    shown.update(by_index[index] for chain in anomaly.folded_chains for index in chain.ops)
     omitted = set(attempts) - shown
     assert not has_valid_order(shown, omitted)
+    written = [
+        value for op in set(attempts) - {marked} if op.start < marked.end for value in op.written
+    ]
+    if not any(map(marked.accepts, [None, *written])):
+        return anomaly  # The value had not been written, which test_cycle.py covers.
     # From the initial state, this needs the write behind each value that is read.
     assert has_valid_order(shown - {marked})
 
     proof = anomaly.minimal_proof or anomaly
     optional = {by_index[index] for index in proof.optional_ops}
     required = {by_index[index] for index in proof.counterexample} - optional
-    required.update(by_index[index] for chain in proof.folded_chains for index in chain.ops)
     assert proof.verified
     assert not has_valid_order(required, attempts)
 
@@ -187,20 +196,3 @@ def test_proof_is_shown_if_the_story_is_too_long() -> None:
     assert anomaly.verified
     assert anomaly.minimal_proof is None
     assert PROOF_ONLY_NOTE in anomaly.notes
-
-
-def test_lost_update_is_shown_with_the_folded_chain_behind_it() -> None:
-    chain = [("cas", (value, value + 1)) for value in range(30)]
-    anomaly = verify_story(in_sequence(("write", 0), *chain, ("cas", (29, 99))), "cas-register")
-    assert anomaly.headline.startswith("lost update")
-    assert anomaly.counterexample == (0, 58, 60, 62)
-
-
-@pytest.mark.parametrize("first_value", [0, 1], ids=["unique", "repeated"])
-def test_refused_write_of_the_value_is_shown_with_its_reason(first_value: int) -> None:
-    attempts = in_sequence(
-        ("write", first_value), ("write", 1), ("cas", (None, 2), "refused"), ("read", 2)
-    )
-    anomaly = verify_story(attempts, "cas-register")
-    assert anomaly.counterexample == (2, 4, 6)
-    assert anomaly.headline.endswith("had failed")
