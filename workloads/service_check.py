@@ -132,6 +132,27 @@ class ServiceCheck:
         self._report.baseline_failure = failure
         self._report.setbacks.clear()
 
+    def connect_clients(self) -> Script[None]:
+        """Wait until each client has been served, or until the timeout has passed without that.
+
+        The clients take turns, because some might time out and leave their node if all connected
+        at once. They only read if the workload allows it.
+        """
+        sequence = self._sequence
+        run = sequence.read if sequence.read and sequence.sends_reads else sequence.run
+        key = sequence.list_keys()[0]
+        homes = self._report.homes
+        deadline = self._runner.now + self._settings.timeout
+        for thread, node in enumerate(homes):
+            while True:
+                result = _Round(turn=homes[:thread].count(node))
+                yield from self._run_round(run, key, [node], result)
+                if not result.failures:
+                    break
+                if self._runner.now >= deadline:
+                    return  # The workload will show what is wrong.
+                yield gen.sleep(RETRY_DELAY)
+
     def await_recovery(self) -> Script[None]:
         """Repeat the sequence until the system serves, without overwriting the workload's data."""
         sequence = self._sequence

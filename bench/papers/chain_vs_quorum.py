@@ -104,7 +104,13 @@ def _measure_slow_node(runner: ExperimentRunner) -> ClaimMeasurement:
 
 # The overrides that give each protocol linearizable reads in `leader-load`.
 COMPARED_PROTOCOLS = {"CRAQ": (), "Raft": (), "ZooKeeper": ("workload.read_mode=sync",)}
-SINGLE_CLIENT_OVERRIDES = ("concurrency=1", "rate=50", "workload.keys=1", "workload.read_ratio=0.5")
+SINGLE_CLIENT_OVERRIDES = (
+    "concurrency=1",
+    "rate=50",
+    "workload.keys=1",
+    "workload.read_ratio=0.5",
+    "route={writes: leader, reads: leader}",
+)
 REPORTED_READ_PERCENTAGE = 90  # The mix that the table reports.
 
 
@@ -140,7 +146,7 @@ def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
         and messages["CRAQ", "read"].total < messages["Raft", "read"].total,
         note="Each system has three nodes. The results are the messages per operation for a "
         "client that is connected to a non-leader node, the read and write latencies with one "
-        "client, and the "
+        "client that uses the leader, and the "
         f"throughput of 30 clients with {REPORTED_READ_PERCENTAGE} % reads. A message "
         "takes 0.5 ms to process and 2 ms to deliver. These times are arbitrary, so "
         "only the relative throughput is meaningful. The claim holds if every history "

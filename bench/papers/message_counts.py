@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from bench.papers.experiment import ExperimentRun, ExperimentRunner
+from bench.papers.experiment import QUORUM_PROTOCOLS, ExperimentRun, ExperimentRunner
 from bench.papers.message_trace import MessageEvent
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
@@ -84,8 +84,11 @@ def count_messages(runner: ExperimentRunner, protocol: str, *overrides: str) -> 
     """Count the messages per operation exactly, in a cell of the plan `leader-load`.
 
     Unlike the figures of a run, these counts exclude heartbeats, and distinguish types of message.
+    In a system with a leader, the client uses a follower, as most clients do.
     """
-    settings = (f"protocol={protocol}", "nodes=3", "workload.keys=1", "rate=20", "time_limit=30s")
+    settings = [f"protocol={protocol}", "nodes=3", "workload.keys=1", "rate=20", "time_limit=30s"]
+    if protocol in QUORUM_PROTOCOLS:
+        settings.append("route={writes: follower, reads: follower}")
     run = runner.simulate("leader-load", *settings, *overrides, trace=True, check=False)
     assert run.plan.concurrency == 1
     since, until = _find_idle_bounds(run)

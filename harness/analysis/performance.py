@@ -116,6 +116,46 @@ class PhaseFigures(Struct, frozen=True):
     asked_tail: float | None = None
 
 
+class ForwardingFigures(Struct, frozen=True):
+    """What it cost an operation that followers had to involve the leader.
+
+    Attributes:
+        share: The fraction of the served requests that went through a follower.
+        follower_p50_ns: Their median latency.
+        leader_p50_ns: That of the requests which went to the leader, or None if none did.
+        percentiles: The percentiles of the operation that forwarding raised. 100 is the maximum.
+        slows_clients: Whether it took up a noticeable part of the clients' time.
+    """
+
+    share: float
+    follower_p50_ns: Nanos
+    leader_p50_ns: Nanos | None
+    percentiles: tuple[int, ...]
+    slows_clients: bool
+
+
+class ClientLimit(StrEnum):
+    """How the clients limited the load."""
+
+    RATE = "rate"  # They sent what the plan asks for, and it was served.
+    CONCURRENCY = "concurrency"  # They ran at full speed, but their requests hardly queued.
+    BLOCKED = "blocked"  # They sent less than the plan asks for, because all of them were waiting.
+
+
+class PhaseBottlenecks(Struct, frozen=True):
+    """What limited the figures of a phase, other than the system's own speed.
+
+    Attributes:
+        forwarding: By operation, for those that were slower through a follower.
+        idle_nodes: The nodes that answered almost no reads, while the others were the limit.
+        clients: How the clients limited the load, if they did.
+    """
+
+    forwarding: Mapping[str, ForwardingFigures] = {}
+    idle_nodes: tuple[NodeId, ...] = ()
+    clients: ClientLimit | None = None
+
+
 class ThroughputBasis(StrEnum):
     """What a run's throughput rests on."""
 
@@ -138,6 +178,9 @@ class RunPerformance(Struct, frozen=True):
             limit or lists its operations.
         basis: What the throughput rests on.
         startup_unserved: The number of unserved requests that were left out with the start-up.
+        bottlenecks: What limited each phase. It is measured only in a cell of a matrix.
+        longest_outages_ns: The longest outage of each operation in the whole run. It too is
+            measured only in a cell.
     """
 
     phases: Mapping[RunPhase, PhaseFigures] = {}
@@ -145,6 +188,8 @@ class RunPerformance(Struct, frozen=True):
     requested_rate: float | None = None
     basis: ThroughputBasis = ThroughputBasis.MEASURED
     startup_unserved: int = 0
+    bottlenecks: Mapping[RunPhase, PhaseBottlenecks] = {}
+    longest_outages_ns: Mapping[str, Nanos] = {}
 
     @property
     def measured_ns(self) -> Nanos:

@@ -42,11 +42,13 @@ class RequestSample(Struct):
 
     Attributes:
         latencies: The latency of each request that succeeded or was rejected, in no order.
+        served: Those requests themselves.
         invocations: The number of invocations within the phase.
         successes: The number of successful completions within the phase.
     """
 
     latencies: list[Nanos] = []
+    served: list[LedgerEntry] = []
     rejected: int = 0
     failed: int = 0
     timeouts: int = 0
@@ -63,6 +65,7 @@ class RequestSample(Struct):
         """Add a request with any outcome."""
         if request.is_served:
             self.latencies.append(request.end - request.start)
+            self.served.append(request)
             if request.outcome is Outcome.REJECTED:
                 self.rejected += 1
         elif request.call.completion is None or request.code == "timeout":
@@ -75,6 +78,7 @@ class RequestSample(Struct):
     def extend(self, other: RequestSample) -> None:
         """Add all requests of another sample."""
         self.latencies += other.latencies
+        self.served += other.served
         self.rejected += other.rejected
         self.failed += other.failed
         self.timeouts += other.timeouts

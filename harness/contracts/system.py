@@ -137,6 +137,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         carried_operations: The message types that carry one of several operations, so that a plan
             can give each operation its own service time.
         reads_anywhere: Whether a read has the same guarantee at every node.
+        forwards_reads: Whether a follower must ask the leader before it answers a read.
         supports_relays: Whether traffic between nodes can be routed through the harness, which
             allows network faults on a single host without network namespaces.
         tolerated_faults: The faults under which the system keeps its guarantees, each with its
@@ -166,6 +167,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     enabling_options: Mapping[str, str] = {}
     carried_operations: Mapping[type, CarriedOperations] = {}
     reads_anywhere: bool = True
+    forwards_reads: bool = False
     supports_relays: bool = True
     tolerated_faults: Mapping[str, FaultLimit] = {}
     safe_settings: Mapping[str, SafeValues] = {}

@@ -56,10 +56,11 @@ class AfterBaseline(Struct, frozen=True):
         return step[0], replace(self, baseline=step[1])
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        """Pass a client's event to the baseline, and any other to the rest of the run."""
+        """Pass a client's event to the baseline, and any other to the rest of the run too."""
+        baseline = self.baseline.update(ctx, event)
         if event.is_client:
-            return replace(self, baseline=self.baseline.update(ctx, event))
-        return replace(self, run=self.run.update(ctx, event))
+            return replace(self, baseline=baseline)
+        return replace(self, baseline=baseline, run=self.run.update(ctx, event))
 
 
 class AfterFirstResponse(Struct, frozen=True):

@@ -267,6 +267,8 @@ class PlanDraft:
 
         if plan and self._source_cell:
             plan = replace(plan, source_cell=self._source_cell)
+            if tree.child("wait_until_ready") is None:
+                plan = replace(plan, wait_until_ready=True)
         if plan and self._cell:
             plan = replace(plan, cell=self._cell, matrix_display=self._matrix_display)
         return ParsedPlan(plan, tree, self._issues + _locate_errors(tree, errors, self._issues))

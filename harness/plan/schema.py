@@ -74,6 +74,7 @@ _OMITTED_IF_EMPTY = (
     "burst_on_role_change",
     "pinned_clients",
     "route",
+    "wait_until_ready",
     "refusals",
     "limits",
     "secrets",
@@ -411,6 +412,8 @@ class PlanDocument(Options, kw_only=False):
         nemesis: The faults to inject.
         nemesis_interval: The mean time between faults that do not set a schedule.
         time_limit: How long the workload runs.
+        wait_until_ready: Whether the workload and the faults start only once the system serves,
+            and each client is connected to its own node. In a `matrix`, the default is true.
         concurrency: The number of clients, or a number per node such as `2n`.
         rate: Operations per second over all clients, or `unlimited`. The default is 100. It is 20
             for custom operations, and 2,000 for `append` and `rw-register` on a real server.
@@ -450,6 +453,7 @@ class PlanDocument(Options, kw_only=False):
     nemesis: OneOrMany[_FaultSpec] = ()
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
+    wait_until_ready: bool = False
     concurrency: _Concurrency = 10
     rate: _Rate | None = None
     burst_on_role_change: _NonNegative = 0

@@ -8,7 +8,7 @@ from statistics import median
 from typing import NamedTuple
 
 from weaklink.harness.analysis.performance import MIN_REQUESTS, OperationFigures, PhaseFigures
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.performance_text import IMPRECISE_MARK
@@ -27,7 +27,6 @@ RUN_FIGURES = {
     MatrixFigure.BUSIEST_NODE_MESSAGES: "busiest node's messages/op",
     MatrixFigure.ASKED_TAIL: "reads that asked the tail",
     MatrixFigure.ROLE_CHANGES: "role changes",
-    MatrixFigure.OUTAGE: "longest outage",
 }
 
 
@@ -54,6 +53,8 @@ class FigureColumn(NamedTuple):
         is_total = self.operation == ALL_OPERATIONS
         if self.figure is MatrixFigure.THROUGHPUT:
             return "ops/s" if is_total else f"{self.operation}/s"
+        if self.figure is MatrixFigure.OUTAGE and is_total:
+            return "longest outage"
         return str(self.figure) if is_total else f"{self.operation} {self.figure}"
 
     def summarize(self, runs: Sequence[MatrixRun]) -> SeedRange | None:
@@ -96,7 +97,8 @@ class FigureColumn(NamedTuple):
         if self.figure is MatrixFigure.ROLE_CHANGES:
             return run.role_changes
         if self.figure is MatrixFigure.OUTAGE:
-            return None if run.longest_outage_ns is None else run.longest_outage_ns / MS
+            outage = get_longest_outage(run, self.operation)
+            return None if outage is None else outage / MS
         phase = select_phase(run, self.phase)
         if phase is None:
             return None
@@ -120,10 +122,21 @@ class FigureColumn(NamedTuple):
         return math.inf if latency is None else latency / MS
 
 
+def get_longest_outage(run: MatrixRun, operation: str) -> Nanos | None:
+    """Return the longest outage of one operation, or of any, or None if it was not measured."""
+    if operation == ALL_OPERATIONS:
+        return run.longest_outage_ns
+    return run.performance.longest_outages_ns.get(operation)
+
+
+def resolve_phase(run: MatrixRun, phase: RunPhase) -> RunPhase:
+    """Return the phase to show of a run. A run without faults is the baseline for every phase."""
+    return RunPhase.ALL if is_fault_free(run) else phase
+
+
 def select_phase(run: MatrixRun, phase: RunPhase) -> PhaseFigures | None:
-    """Return a run's figures in a phase. A run without faults is the baseline for every phase."""
-    phases = run.performance.phases
-    return phases.get(RunPhase.ALL if is_fault_free(run) else phase)
+    """Return a run's figures in the phase that `resolve_phase` selects."""
+    return run.performance.phases.get(resolve_phase(run, phase))
 
 
 def select_phases(runs: Sequence[MatrixRun], phase: RunPhase) -> list[PhaseFigures]:

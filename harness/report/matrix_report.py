@@ -18,6 +18,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import STATUS_LABELS
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
+from weaklink.harness.report.matrix_figures import get_longest_outage
 from weaklink.harness.report.matrix_table import MatrixTable
 from weaklink.harness.report.plots.matrix import plot_matrix
 from weaklink.harness.store.matrix_record import (
@@ -111,6 +112,9 @@ def _list_figures(run: MatrixRun) -> Iterator[dict[str, Any]]:
                     row[f"{name.removesuffix('_ns')}_ms"] = None if value is None else value / MS
                 else:
                     row[name] = value
+            if operation != ALL_OPERATIONS:
+                outage = get_longest_outage(run, operation)
+                row["operation_outage_ms"] = None if outage is None else outage / MS
             row["throughput_basis"] = run.performance.basis
             row["has_precise_throughput"] = phase.has_precise_throughput
             if operation == ALL_OPERATIONS:

@@ -22,6 +22,7 @@ from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
+from weaklink.harness.report.matrix_bottlenecks import explain_bottlenecks
 from weaklink.harness.report.matrix_figures import (
     NO_VALUE,
     PERCENTILES,
@@ -193,6 +194,9 @@ class MatrixTable:
         """
         texts = {column.heading: self._format_column(column) for column in self.columns}
         phases_by_row = [select_phases(row.runs, self.phase) for row in self.rows]
+        limits = list(map(self._name_bottlenecks, self.rows))
+        if any(limits):
+            texts["limited by"] = limits
         if MatrixFigure.BUSIEST_NODE_MESSAGES in self.figures:
             texts["sent most"] = list(map(_name_top_senders, phases_by_row))
         if any(phase.utilization for phases in phases_by_row for phase in phases):
@@ -202,7 +206,7 @@ class MatrixTable:
             texts[asked_tail.heading] = self._format_column(asked_tail)
         if any(run.performance.requested_rate for run in self._measured):
             texts["requests/s"] = list(map(self._format_rate, self.rows))
-        if self._has_faults:
+        if self._has_faults and MatrixFigure.OUTAGE not in self.figures:
             outage = FigureColumn(MatrixFigure.OUTAGE, RunPhase.ALL)
             texts[outage.heading] = self._format_column(outage)
         if any(run.performance.is_mostly_startup for run in self.record.runs):
@@ -220,6 +224,25 @@ class MatrixTable:
 
     def _format_column(self, column: FigureColumn) -> list[str]:
         return [column.format_value(row.runs) for row in self.rows]
+
+    def _explain_bottlenecks(self, run: MatrixRun) -> dict[str, str]:
+        if MatrixFigure.VERDICT in self.figures:  # The figures only show that something ran.
+            return {}
+        return explain_bottlenecks(run, self.columns)
+
+    def _name_bottlenecks(self, row: MatrixRow) -> str:
+        labels = {label for run in row.runs for label in self._explain_bottlenecks(run)}
+        return ", ".join(sorted(labels))
+
+    def _describe_bottlenecks(self) -> Iterator[str]:
+        """Explain each label of the column "limited by", with the figures of one run."""
+        runs_by_label: dict[str, list[MatrixRun]] = {}
+        for run in self._measured:
+            for label in self._explain_bottlenecks(run):
+                runs_by_label.setdefault(label, []).append(run)
+        for label, runs in runs_by_label.items():
+            explanation = self._explain_bottlenecks(runs[0])[label]
+            yield f"Limited by {label}{self._describe_example(runs)}: {explanation}."
 
     def _format_rate(self, row: MatrixRow) -> str:
         """Format the median rate that a cell achieved, and the one that it requested."""
@@ -259,6 +282,7 @@ class MatrixTable:
         if any(len(row.runs) > 1 for row in self.rows):
             text += ". Each figure is the median of the seeds, with their range"
         yield f"{text}."
+        yield from self._describe_bottlenecks()
 
         if short := list(filter(self._is_too_short, self._measured)):
             yield (

@@ -4,6 +4,7 @@ description: >
   with the two followers next to it. A chain must send each write to its distant tail, and each
   read too, unless it uses CRAQ.
 workload: {name: register, keys: 50, writes_per_key: unlimited, read_ratio: 0.7}
+route: {writes: leader, reads: leader}   # otherwise some clients would use the distant followers
 nodes: 5
 nemesis:
   - {fault: slow, groups: [[n4, n5], [others, clients]], delay: 40ms, at: 2s, duration: 4s}

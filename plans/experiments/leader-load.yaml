@@ -1,9 +1,11 @@
 title: A leader's load grows with the cluster, but that of a chain's nodes does not
 description: >
   One client writes sequentially, so that no two writes share a message. A leader sends each
-  follower the write, and then a notice of its commit. The head of a chain sends only the write, to
-  one node. The other nodes pass it on and acknowledge it. Heartbeats add a little to each figure.
+  follower the write and a notice of its commit, and it answers the client. The head of a chain sends
+  only the write, to one node. The other nodes pass it on and acknowledge it. Heartbeats add a little
+  to each figure.
 workload: {name: register, keys: 5, writes_per_key: unlimited, read_ratio: 0}
+route: {writes: leader}
 time_limit: 2s
 concurrency: 1
 rate: 200

@@ -1,8 +1,9 @@
 title: A chain waits for its slowest processor, but a quorum does not
 description: >
   One client writes sequentially. A replica needs an arbitrary 1 ms to process a write, but n3 needs
-  a multiple of that. It is the tail of the chain, or a follower that the client does not use.
+  a multiple of that. It is the tail of the chain, or a follower.
 workload: {name: register, keys: 20, writes_per_key: unlimited, read_ratio: 0}
+route: {writes: leader}
 time_limit: 5s
 concurrency: 1
 rate: 20

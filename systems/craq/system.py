@@ -82,6 +82,7 @@ class CraqOptions(Options):
         lease: How long a node's lease is valid after it sent a heartbeat.
         heartbeat: The time between a node's heartbeats to the manager.
         failure_timeout: The time without a heartbeat after which a node is considered failed.
+            It fails earlier if its session at the coordination service expires.
         drift: The maximum relative difference between the rates of two clocks that leases tolerate.
         lease_margin: Additional time that the manager waits for a lease to expire.
         managers: The number of managers (m1, m2, ...), which elect one of them. At least 1.

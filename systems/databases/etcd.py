@@ -146,6 +146,8 @@ class EtcdSystem(BuiltInDatabase[EtcdOptions]):
         self.serializable_reads = options.read_mode in ("serializable", "plain")
         if self.serializable_reads:
             self.capabilities = replace(self.capabilities, linearizable_read_mode="strong")
+        else:
+            self.capabilities = replace(self.capabilities, forwards_reads=True)
         self.client_settings = replace(
             self.client_settings,
             operation_timeouts={"lock": options.lock_timeout},

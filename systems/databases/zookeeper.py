@@ -135,6 +135,8 @@ class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
         self.has_fresh_reads = options.read_mode in ("sync", "quorum")
         if not self.has_fresh_reads:
             self.capabilities = replace(self.capabilities, linearizable_read_mode="sync")
+        else:
+            self.capabilities = replace(self.capabilities, forwards_reads=True)
 
     def implements(self, protocol: type) -> bool:
         """Return whether an optional feature is available. Membership changes need `reconfig`."""

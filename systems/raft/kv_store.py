@@ -173,6 +173,7 @@ class RaftStore(StateMachineSystem):
     record = raft_record_union(KvCommand)
     capabilities = SystemCapabilities(
         states=frozenset({"snapshot"}),
+        forwards_reads=True,
         demotes_wiped_members=True,
         safe_settings={**FUZZED_RAFT_LIMITS, "cached_results": (1, 2)},
         carried_operations={KvWrite: CarriedOperations.from_union("command", KvCommand)},

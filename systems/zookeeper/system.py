@@ -190,6 +190,8 @@ class BundledZooKeeper(StateMachineSystem):
         )
         if self.read_mode != "sync":
             self.capabilities = replace(self.capabilities, linearizable_read_mode="sync")
+        else:
+            self.capabilities = replace(self.capabilities, forwards_reads=True)
         self.timeout = options.timeout
         self.session_timeout = options.session_timeout
         self.timeouts = RaftTimeouts(options.election_timeout, options.heartbeat)

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import json
 
 from weaklink.harness import generator as gen
+from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.read_ops import is_read
@@ -34,6 +35,7 @@ from weaklink.harness.contracts.service_check import (
     ServiceReport,
     ServiceSymptom,
 )
+from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
 from weaklink.harness.generator.routing import RoutingGenerator
@@ -62,15 +64,16 @@ BUNDLED_MAX_KEYS = 16
 # The service check sends a program its requests at the plan's rate, within these bounds.
 MIN_CHECK_INTERVAL = 10 * MS
 MAX_CHECK_INTERVAL = 100 * MS
+ELECTION_POLL_INTERVAL = 50 * MS
 
 
 class GeneratorBuilder:
     """Builds the generator that schedules all operations and faults of a run.
 
-    The stages are the baseline of the user's programs, the workload with its faults until the time
-    limit, the healing, the service check, and the final reads after the recovery time. The part of
-    the service check that overwrites the workload's data comes last. A plan that lists its
-    operations has no baseline and no service check.
+    The stages are the baseline of the user's programs, the wait of `wait_until_ready`, the workload
+    with its faults until the time limit, the healing, the service check, and the final reads after
+    the recovery time. The part of the service check that overwrites the workload's data comes last.
+    A plan that lists its operations has no baseline, no wait and no service check.
 
     If the `online` checker finds a violation, the run ends after the healing. With `max_events`,
     reaching that limit counts as reaching the time limit.
@@ -86,6 +89,7 @@ class GeneratorBuilder:
         self._runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
         self._timeout = self._choose_recovery_timeout()
         self._runner = ScriptRunner()
+        self._has_leader = False
         self._silent_nodes: set[NodeId] = set()  # Those that did not answer their last final read.
 
         groups = (thread // built.workload.pipeline for thread in range(plan.concurrency))
@@ -99,15 +103,20 @@ class GeneratorBuilder:
         has_sequence = self._report.rule is RecoveryRule.SEQUENCE
         return has_sequence and self._is_users_program() and not self._has_startup_faults()
 
+    @property
+    def _delays_workload(self) -> bool:
+        """Whether another stage precedes the workload, after which the plan's times begin."""
+        return self.has_baseline or (self._plan.wait_until_ready and self._plan.ops is None)
+
     def build(self) -> gen.Generator:
         """Return the generator of the whole run."""
         ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
         check = self._create_service_check()
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
         run = gen.concat(self._route_requests(self._build_main_phase(ops)), gen.synchronize(ending))
-        if not (check and self.has_baseline):
+        if not self._delays_workload:
             return run
-        baseline = self._runner.run(self._run_baseline(check))
+        baseline = EventTap(self._runner.run(self._run_baseline(check)), self._track_leader)
         return AfterBaseline(baseline, lambda: self._report.baseline_failure is None, run)
 
     def _build_main_phase(self, ops: gen.Generator) -> gen.Generator:
@@ -124,7 +133,7 @@ class GeneratorBuilder:
             )
 
         startup_timeout = None
-        if self.has_baseline:
+        if self._delays_workload:
             startup_timeout = 0
         elif plan.nemesis and self._awaits_startup():
             startup_timeout = SERVICE_TIMEOUT
@@ -140,14 +149,38 @@ class GeneratorBuilder:
         )
         return self._pin_clients(main)
 
-    def _run_baseline(self, check: ServiceCheck) -> Script[None]:
+    def _run_baseline(self, check: ServiceCheck | None) -> Script[None]:
         yield self._mark(RunStage.BASELINE)
-        yield from check.run_baseline()
+        if check and self.has_baseline:
+            yield from check.run_baseline()
         if self._report.baseline_failure:
             yield tell_driver(DumpStacksCommand(self._report.baseline_failure.nodes))
             yield self._record_report()
-        else:
-            yield self._mark(RunStage.WORKLOAD)
+            return
+        if self._plan.wait_until_ready:
+            yield from self._await_first_election()
+            if check:
+                yield from check.connect_clients()
+        yield self._mark(RunStage.WORKLOAD)
+
+    def _await_first_election(self) -> Script[None]:
+        """Wait until state machines have a leader or a head, and all of them can know it.
+
+        Until then, a client gets no answer from its own node, and moves to another one for good.
+        The live driver has already waited for the readiness of other systems.
+        """
+        system = self._built.system
+        if not isinstance(system, StateMachineSystem) or system.roles.isdisjoint(LEADING_ROLES):
+            return
+        while not self._has_leader and self._runner.now < SERVICE_TIMEOUT:
+            yield gen.sleep(ELECTION_POLL_INTERVAL)
+        if self._has_leader:
+            # Announcing the result takes fewer message delays than the election did.
+            yield gen.sleep(self._runner.now)
+
+    def _track_leader(self, event: Op) -> None:
+        if event.f == "role" and event.node in self._built.nodes and not event.is_client:
+            self._has_leader |= event.value[0] in LEADING_ROLES
 
     def _run_ending(
         self, check: ServiceCheck | None, final_reads: gen.Generator | None

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.bottlenecks import ClientSetup, find_bottlenecks
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.outages import find_longest_outage, list_measured_requests
 from weaklink.harness.analysis.performance import (
     RunPerformance,
     ThroughputBasis,
     measure_performance,
 )
 from weaklink.harness.analysis.phases import split_into_phases
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.runner.building.driver_options import limits_bandwidth
@@ -29,14 +36,34 @@ def measure_run(run: FinishedRun) -> RunPerformance:
     is_paced = plan.ops is None and rate != UNLIMITED_RATE
     config = run.test.driver_config
     reads_from_chain = bool(config.system.capabilities.chains) and not config.has_composite_ops
-    return measure_performance(
-        split_into_phases(run.history, plan.time_limit, plan.listed_op_count),
+    requests = split_into_phases(run.history, plan.time_limit, plan.listed_op_count)
+    performance = measure_performance(
+        requests,
         find_basis(plan, run.driver_result.metrics),
         rate if is_paced else None,
         run.driver_result.message_counters,
         run.driver_result.busy_times,
         run.driver_result.tail_queries if reads_from_chain else None,
     )
+    if not plan.source_cell:  # Only the table of a matrix shows the rest.
+        return performance
+
+    system = config.system
+    is_unpaced = plan.ops is None and rate == UNLIMITED_RATE
+    setup = ClientSetup(
+        system.nodes, plan.concurrency, is_unpaced, system.capabilities.forwards_reads
+    )
+    return replace(
+        performance,
+        bottlenecks=find_bottlenecks(run.history, requests, performance, setup),
+        longest_outages_ns=_measure_outages(run.history, requests.list_operations()),
+    )
+
+
+def _measure_outages(history: History, operations: Sequence[str]) -> dict[str, Nanos]:
+    requests = list_measured_requests(history)
+    faults = find_fault_intervals(history)
+    return {name: find_longest_outage(requests, faults, name)[1].length for name in operations}
 
 
 def find_basis(plan: Plan, metrics: Mapping[str, Any]) -> ThroughputBasis:

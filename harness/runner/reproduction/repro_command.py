@@ -50,6 +50,10 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
 def _list_assignments(plan: Plan, overrides: PlanOverrides) -> list[str]:
     """Return the arguments of `--set`, in the order in which they were applied."""
     assignments = list(overrides.set_options)
+    # Without `--matrix`, the plan may be an ordinary one, which has another default.
+    has_added_values = any(selector.flag.startswith("--matrix") for selector in plan.cell)
+    if has_added_values and plan.wait_until_ready and "wait_until_ready" not in plan.cell_labels:
+        assignments.append("wait_until_ready=true")
     if plan.cell:
         assignments += [f"{selector.field}={selector.text}" for selector in plan.cell]
         assignments.sort(key=lambda assignment: assignment.partition("=")[0].count("."))

@@ -193,6 +193,7 @@ def generate_plan(
         nemesis=(),
         thresholds=NO_THRESHOLDS,
         limits=(),
+        wait_until_ready=False,  # Faults during the start-up can reveal bugs too.
         expect={name: verdict for name, verdict in base.expect.items() if name != LIMITS_CHECK},
         seed=seed,
         test_count=1,

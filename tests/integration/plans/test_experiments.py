@@ -56,7 +56,7 @@ def test_only_chains_wait_for_the_distant_data_center(protocol: str) -> None:
 def test_leader_sends_two_messages_per_follower_and_a_chain_node_two(protocol: str) -> None:
     messages = measure_cell("leader-load", f"protocol={protocol}", "nodes=5").messages
     assert messages is not None
-    without_heartbeats = 8 if protocol in ("Raft", "ZooKeeper") else 2
+    without_heartbeats = 8 + 1 if protocol in ("Raft", "ZooKeeper") else 2  # With the reply.
     assert without_heartbeats <= messages.busiest_per_operation < without_heartbeats + 0.5
 
 

@@ -101,7 +101,8 @@ def test_cell_and_override_give_the_plan_with_the_value_in_the_file(
     texts = draw_texts(data, key)
     expected: list[str] = []  # Plans are compared as text, in which 1, 1.0 and true differ.
     for text in texts:
-        write_plan(path, workload, {key: text}, {})
+        # A cell differs from other plans only in the default of `wait_until_ready`.
+        write_plan(path, workload, {key: text, "wait_until_ready": "true"}, {})
         expected += map(dump_plan, load(path, PlanOverrides()))
 
     named = {f"value{index}": {key: text} for index, text in enumerate(texts)}
@@ -114,7 +115,8 @@ def test_cell_and_override_give_the_plan_with_the_value_in_the_file(
         cells = load(path, PlanOverrides(matrix=(f"{key}={','.join(texts)}",)))
         assert list(map(dump_plan, cells)) == expected
         (plan,) = load(path, PlanOverrides(set_options=(f"{key}={texts[0]}",)))
-        assert dump_plan(plan) == expected[0]
+        assert plan.wait_until_ready == bool(matrix)
+        assert dump_plan(replace(plan, wait_until_ready=True)) == expected[0]
 
 
 @pytest.mark.slow
