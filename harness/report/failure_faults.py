@@ -124,7 +124,7 @@ def describe_faults_near_violation(
     if time is None or not all_faults:
         return ()
 
-    moments = list_failure_moments(anomaly, calls, time)
+    moments = _list_failure_moments(anomaly, calls, time)
     nearest = select_nearest_faults(list_faults_until(history, time), moments)
     rows = []
     for fault in nearest:
@@ -141,7 +141,7 @@ def describe_faults_near_violation(
     return tuple(f"{period:<{width}}  {description}" for period, description in rows)
 
 
-def list_failure_moments(
+def _list_failure_moments(
     anomaly: Anomaly | None, calls: Mapping[int, Call], time: Nanos
 ) -> list[Nanos]:
     """Return the time of a failure, and the completion time of each operation involved.
@@ -163,6 +163,27 @@ def select_nearest_faults(
 def _measure_distance(fault: ReportedFault, moments: Sequence[Nanos]) -> Nanos:
     end = max(moments) if fault.end is None else fault.end
     return min(max(fault.start - moment, moment - end, 0) for moment in moments)
+
+
+def describe_cause(
+    history: History, outcome: CheckOutcome, anomaly: Anomaly | None, calls: Mapping[int, Call]
+) -> str:
+    """Say which faults probably triggered a check's violation.
+
+    Returns:
+        A sentence, or "" unless the check found a violation with a time or an anomaly. A latency
+        that was too high over the whole run has neither.
+    """
+    time = find_failure_time(anomaly, calls, outcome.findings, outcome.log_excerpts)
+    if outcome.verdict != Verdict.INVALID or (time is None and anomaly is None):
+        return ""
+    if time is None:
+        time = history.end_time
+    # An outage counts from the last success, which may just precede its fault.
+    duration = outcome.findings[0].details.get("duration_ns") if outcome.findings else None
+    end = time + duration if isinstance(duration, int) else time
+    moments = _list_failure_moments(anomaly, calls, time)
+    return describe_trigger(list_faults_until(history, end), moments)
 
 
 def describe_trigger(faults: Sequence[ReportedFault], moments: Sequence[Nanos]) -> str:

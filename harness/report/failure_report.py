@@ -49,9 +49,8 @@ from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.failure_faults import (
     ReportedFault,
-    describe_trigger,
+    describe_cause,
     find_failure_time,
-    list_failure_moments,
     list_faults_until,
 )
 from weaklink.harness.report.failure_steps import ReportedStep, describe_ranked_steps
@@ -261,12 +260,8 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     else:
         attribution = blame.attribute_verdict(check, outcomes, anomaly, history, run.notes)
     cause = attribution.reason
-    if (
-        attribution.component == blame.SYSTEM
-        and check
-        and failures[check].verdict == Verdict.INVALID
-    ):
-        cause = describe_trigger(prior_faults, list_failure_moments(anomaly, calls, failure_time))
+    if attribution.component == blame.SYSTEM and check:
+        cause = describe_cause(history, failures[check], anomaly, calls) or cause
 
     return FailureReport(
         summary=format_error_headline(error) if error else format_headline(outcomes),

@@ -79,6 +79,25 @@ def add_role_changes(builder: AnomalyBuilder, *roles: tuple[int, str, str, int])
         builder._add_event(time, replace(observation("role", [role, term], node=node), time=time))
 
 
+@pytest.mark.parametrize(
+    ("details", "cause"),
+    [
+        ({"time_ns": SECOND - MS, "duration_ns": SECOND}, "did not tolerate `kill n2`"),
+        ({"time_ns": MS, "duration_ns": MS}, "before any fault"),
+        ({}, "slower or less available than the plan's `limits` allow"),
+    ],
+)
+def test_cause_names_a_fault_only_if_it_began_by_the_end_of_the_failure(
+    tmp_path: Path, builder: AnomalyBuilder, details: dict[str, int], cause: str
+) -> None:
+    builder.add_fault("kill", SECOND, KILL_COMPLETION)
+    builder.add_op(0, "write", 1, 2 * SECOND, 3 * SECOND)
+    result = CheckResult(Verdict.INVALID, "slow", findings=(Finding("x", "slow", details=details),))
+    assert (
+        cause in write_failure_report(tmp_path, {"limits": result}, builder.build_history()).cause
+    )
+
+
 def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
     tmp_path: Path, builder: AnomalyBuilder
 ) -> None:
