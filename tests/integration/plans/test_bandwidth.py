@@ -91,6 +91,8 @@ def test_system_with_large_values_recovers_from_a_fault(system: Any, fault: Any)
     measure(plan, *overrides)
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_checker_finds_a_bug_behind_large_values() -> None:
     overrides = ("system.bug=promote-keeps-dirty", "driver_options.invariants=false")
     result = weaklink.run("craq-kill-tail", "workload.value_size=100KB", *overrides)
