@@ -10,7 +10,7 @@
       source: "[report](https://jepsen.io/analyses/postgresql-12.3)"
       kind: defect
       violation: G2-item
-      graph: Write skew
+      graph: write skew
 - plan: postgres-write-skew
   database: PostgreSQL
   version: "12.3"
@@ -22,7 +22,7 @@
       source: "[report](https://jepsen.io/analyses/postgresql-12.3)"
       kind: documented
       violation: G2-item
-      graph: Write skew
+      graph: write skew
 - plan: postgres-long-fork
   database: PostgreSQL
   version: "17.4"
@@ -34,7 +34,7 @@
       source: "[report](https://jepsen.io/analyses/amazon-rds-for-postgresql-17.4)"
       kind: defect
       violation: G-nonadjacent/long-fork
-      graph: Long fork
+      graph: long fork
 
 - plan: mysql-repeatable-read
   database: MySQL
@@ -59,7 +59,7 @@
       source: "[report](https://jepsen.io/analyses/mysql-8.0.34)"
       kind: documented
       violation: lost-update
-      graph: Lost update
+      graph: lost update
 
 - plan: mariadb-lost-update
   database: MariaDB and Galera
@@ -72,7 +72,7 @@
       source: "[report](https://jepsen.io/analyses/mysql-8.0.34)"
       kind: defect
       violation: lost-update
-      graph: Lost update
+      graph: lost update
 - plan: galera-unsynced
   database: MariaDB and Galera
   version: Debian's 10.11.19

@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from weaklink.checker.base.op_queries import completion_order
-from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
     MONOTONIC_ATOMIC_VIEW,
@@ -19,11 +21,16 @@ from weaklink.checker.transactions.isolation_levels import (
     IsolationLevel,
 )
 from weaklink.checker.transactions.micro_ops import TransactionTable
-from weaklink.checker.transactions.proof_statements import ProofWriter
+from weaklink.checker.transactions.proof_statements import (
+    ProofWriter,
+    TooManyPremisesError,
+    is_append_order,
+)
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import CONFLICT, DependencyEdge, ProofStatement
+from weaklink.harness.contracts.checker import DependencyEdge, ProofStatement
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.history import Call
 
 MAX_STEPS_IN_MESSAGE = 6  # The proof has all steps of a longer cycle.
 
@@ -36,60 +43,95 @@ def _make_rule(name: str, headline: str) -> ConsistencyRule:
 
 ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cycle
     "phantom": _make_rule(
-        "read of an unwritten value", "a transaction read a value that was never written"
+        "read of an unwritten value",
+        "a read returned a value that was never written to its key (garbage read)",
     ),
     "duplicate-elements": _make_rule(
-        "one append took effect twice", "one append took effect twice"
+        "one append took effect twice", "one append took effect twice (duplicate write)"
     ),
     "future-read": _make_rule(
-        "a read from the future", "a transaction read its own write before it made it"
+        "a read from the future",
+        "a transaction read its own write before it made it (future read)",
     ),
     "partial-append": _make_rule(
         "an append is visible without an earlier one from its transaction",
-        "a transaction saw only part of another's appends",
+        "a transaction saw only part of another's appends (partial append)",
     ),
     "incompatible-order": _make_rule(
-        "two orders of one key", "two transactions saw the appends to a key in different orders"
+        "two orders of one key",
+        "two transactions saw the appends to a key in different orders (incompatible order)",
     ),
     "internal": _make_rule(
-        "a transaction contradicts itself", "a transaction did not see its own write"
+        "a transaction contradicts itself",
+        "a transaction did not see its own write (internal inconsistency)",
     ),
     "unrepeatable": _make_rule(
-        "two reads of one key differ", "a transaction read one key twice and got different values"
+        "two reads of one key differ",
+        "a transaction read one key twice and got different values (non-repeatable read)",
     ),
     "lost-update": _make_rule(
         "one of two writes did not see the other",
-        "lost update: two transactions changed a key, and one did not see the other's write",
+        "two transactions changed a key, and one did not see the other's write (lost update)",
     ),
-    "G0": _make_rule(
-        "dirty write", "the writes of transactions took effect in contradictory orders"
-    ),
-    "G1a": _make_rule("aborted read", "a transaction read what an aborted one had written"),
+    "G0": _make_rule("dirty write", "writes took effect in contradictory orders (write cycle)"),
+    "G1a": _make_rule("aborted read", "a read returned a write that had failed (aborted read)"),
     "G1b": _make_rule(
         "intermediate read",
-        "a transaction read a value that another transaction wrote and then overwrote",
+        "a transaction read a value that its writer overwrote before it committed "
+        "(intermediate read)",
     ),
     "G1c": _make_rule(
-        "circular information flow", "transactions read each other's writes in an impossible order"
+        "circular information flow",
+        "transactions read each other's writes in an impossible order (circular information flow)",
     ),
-    "G-single": _make_rule("read skew", "a transaction missed a write that it should have seen"),
+    "G-single": _make_rule(
+        "read skew", "a transaction missed a write that it should have seen (read skew)"
+    ),
     "G-nonadjacent": _make_rule(
-        "inconsistent snapshots", "transactions saw snapshots that contradict each other"
+        "inconsistent snapshots",
+        "transactions saw states that contradict each other (inconsistent snapshots)",
     ),
-    "G2-item": _make_rule("write skew", "write skew: transactions each missed what another wrote"),
+    "G2-item": _make_rule("write skew", "transactions each missed what another wrote (write skew)"),
     "long-fork": _make_rule(
-        "long fork", "long fork: two transactions saw two writes in opposite orders"
+        "long fork", "two transactions saw two writes in opposite orders (long fork)"
     ),
     "non-monotonic-view": _make_rule(
-        "non-monotonic view", "a transaction saw one write of another, and then missed a second"
+        "non-monotonic view",
+        "a transaction saw one write of another, and then missed a second (non-monotonic view)",
     ),
     "stale-read": _make_rule(
-        "stale read", "stale read: a transaction missed a write committed before it began"
+        "stale read", "a read missed a write that had finished before it began (stale read)"
     ),
     "own-write-missed": _make_rule(
-        "a client missed its own write", "a client did not see its own earlier write"
+        "a client missed its own write",
+        "a client did not see its own earlier write (violation of read your writes)",
     ),
-    "lost-write": _make_rule("a lost write", "a committed write was lost"),
+    "lost-write": _make_rule("a lost write", "a committed write has disappeared (lost write)"),
+}
+_READ_BEFORE_WRITE = _make_rule(
+    "read of a later write", "a read returned a value before its write began (read from the future)"
+)
+# Cycles that have no pattern, but a better title than their anomaly's. The keys are the kinds of
+# their steps, which end with the last read.
+_RULES_BY_SHAPE = {
+    ("time", "wr"): _READ_BEFORE_WRITE,
+    ("session", "wr"): _READ_BEFORE_WRITE,
+    ("wr", "session", "rw"): _make_rule(
+        "a client's reads went backwards",
+        "a client saw a write, and later read an older value (violation of monotonic reads)",
+    ),
+    ("wr", "time", "rw"): _make_rule(
+        "stale read", "a read missed a write that an earlier read had already seen (stale read)"
+    ),
+    ("session", "wr", "session", "rw"): _make_rule(
+        "writes seen out of order",
+        "a client saw a write, but not the writer's earlier one (violation of monotonic writes)",
+    ),
+    ("wr", "session", "wr", "session", "rw"): _make_rule(
+        "an effect seen without its cause",
+        "a client saw a write, but not what the writer had read before it "
+        "(violation of writes follow reads)",
+    ),
 }
 ANOMALY_NAMES = frozenset(ANOMALY_RULES) | {
     cycle + suffix
@@ -109,8 +151,9 @@ class AnomalyExplainer:
         """Describe a read that is anomalous regardless of the order of transactions."""
         level = IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name])
         statement = self._writer.state_read_anomaly(anomaly)
-        reader = int(self._txns.txn[anomaly.read])
-        return self._make_violation(anomaly.name, level, [statement], [reader])
+        reader = self._txns.get_call(int(self._txns.txn[anomaly.read]))
+        violation = _make_violation(anomaly.name, "", ANOMALY_RULES[anomaly.name], level, reader)
+        return self._add_proof(violation, [statement])
 
     def explain_cycle(self, proof: CycleProof, level: IsolationLevel) -> Violation:
         """Describe a dependency cycle that violates `level`."""
@@ -118,10 +161,17 @@ class AnomalyExplainer:
         first = min(range(len(cycle)), key=lambda i: self._txns.call[cycle[i].source])
         steps = [*cycle[first:], *cycle[:first]]  # Start with the earliest call.
         anomaly, pattern = self.classify_cycle(steps, level)
-        rw_steps = [step for step in steps if step.kind == "rw"]
-        suspects = [step.source for step in rw_steps or steps]
-        statements = self._writer.state_cycle(steps)
-        return self._make_violation(anomaly, level, statements, suspects, pattern)
+        rule = _choose_cycle_rule(anomaly, pattern, steps)
+        suspects = [step.source for step in steps if step.kind == "rw"]
+        if rule == _READ_BEFORE_WRITE:
+            suspects = [step.target for step in steps if step.kind == "wr"]
+        calls = map(self._txns.get_call, suspects or [step.source for step in steps])
+        culprit = max(calls, key=completion_order)
+        violation = _make_violation(anomaly, pattern, rule, level, culprit)
+        try:
+            return self._add_proof(violation, self._writer.state_cycle(steps))
+        except TooManyPremisesError:
+            return self._add_transactions(violation, proof)
 
     def classify_cycle(self, steps: Sequence[ProofStep], level: IsolationLevel) -> tuple[str, str]:
         """Return a cycle's anomaly name, and a specific pattern such as "stale-read" (or "").
@@ -174,62 +224,85 @@ class AnomalyExplainer:
         legend = []
         for index, name in self._writer.names.items():
             if index in mentioned:
-                op = self._writer.calls[index].invoke
-                when = f" at {format_duration(op.time)}" if self._txns.history.is_timed else ""
-                legend.append(f"{name} is process {op.process}{when}")
+                call = self._writer.calls[index]
+                when = (
+                    f" at {format_duration(call.invoke.time)}"
+                    if self._txns.history.is_timed
+                    else ""
+                )
+                legend.append(f"{name} is {format_process(call)}{when}")
         return f"{text} ({', '.join(legend)})"
 
-    def _make_violation(
-        self,
-        anomaly: str,
-        level: IsolationLevel,
-        proof: Sequence[ProofStatement],
-        suspects: Sequence[int],
-        pattern: str = "",
-    ) -> Violation:
-        """Build the violation for an anomaly, involving all transactions that `proof` names.
-
-        Args:
-            anomaly: The anomaly's name, such as "G-single".
-            level: The isolation level that it violates.
-            proof: See `Anomaly.proof`.
-            suspects: The transactions that may be at fault. The last to complete is highlighted.
-            pattern: A more specific name for the cycle, such as "stale-read", or "".
-        """
-        statements = [statement for statement in proof if not statement.is_premise]
-        edges = [
-            DependencyEdge(statement.source.op, statement.target.op, statement.kind, statement.text)
-            for statement in statements
-            if statement.kind not in ("", CONFLICT)
-        ]
-        notes = []
-        if self._writer.omits_premises:
-            notes.append("The proof is too long to show the premises of all its statements.")
-
-        violated = (
-            level
-            if level.isolation != REPEATABLE_READ
-            else IsolationLevel(SERIALIZABLE, level.order)
-        )
-        order = next((suffix for suffix in ORDER_SUFFIXES if anomaly.endswith(suffix)), "")
-        rule = ANOMALY_RULES[pattern or anomaly.removesuffix(order)]
-        title = rule.name if pattern else rule.name + ORDER_SUFFIXES.get(order, "")
-        message = f"{anomaly} ({title}), so not {violated.name}: {self._summarize(statements)}"
-
-        marked = max(map(self._txns.get_call, suspects), key=completion_order)
+    def _add_proof(self, violation: Violation, proof: Sequence[ProofStatement]) -> Violation:
+        """Add the statements of `Anomaly.proof` to a violation, with the transactions they name."""
         calls = sorted(self._writer.calls.values(), key=completion_order)
-        others = [call for call in calls if call != marked]
-        fields = {"anomaly": anomaly, "pattern": pattern or None, "level": violated.name}
-        return Violation(
-            rule,
-            message,
-            marked,
-            others,
-            edges,
-            notes=notes,
-            all_keys=True,
-            kind=anomaly,
-            fields=fields,
+        cycle = [statement for statement in proof if not statement.is_premise]
+        return replace(
+            violation,
+            message=f"{violation.message}: {self._summarize(cycle)}",
+            related=[call for call in calls if call != violation.culprit],
+            edges=[_make_edge(statement, proof) for statement in cycle if len(cycle) > 1],
             op_names=tuple(self._writer.names.items()),
             proof=proof,
         )
+
+    def _add_transactions(self, violation: Violation, proof: CycleProof) -> Violation:
+        """Add only the transactions of a proof that is too long to state."""
+        involved = proof.transactions()
+        for step in filter(is_append_order, proof.all_steps()):
+            involved.add(int(self._txns.txn[self._writer.find_ordering_read(step)[0]]))
+        calls = sorted(map(self._txns.get_call, involved), key=completion_order)
+        reason = (
+            f"no order of these {len(calls)} transactions explains their reads, but the proof has "
+            "too many steps to show"
+        )
+        return replace(
+            violation,
+            message=f"{violation.message}: {reason}",
+            related=[call for call in calls if call != violation.culprit],
+        )
+
+
+def _choose_cycle_rule(anomaly: str, pattern: str, steps: Sequence[ProofStep]) -> ConsistencyRule:
+    """Return the rule that describes a cycle best."""
+    if pattern:
+        return ANOMALY_RULES[pattern]
+    kinds = tuple(step.kind for step in steps)
+    for start in range(len(kinds)):
+        if rule := _RULES_BY_SHAPE.get(kinds[start:] + kinds[:start]):
+            return rule
+    for suffix, qualifier in ORDER_SUFFIXES.items():
+        if anomaly.endswith(suffix):
+            rule = ANOMALY_RULES[anomaly.removesuffix(suffix)]
+            return replace(rule, name=rule.name + qualifier)
+    return ANOMALY_RULES[anomaly]
+
+
+def _make_violation(
+    anomaly: str, pattern: str, rule: ConsistencyRule, level: IsolationLevel, culprit: Call
+) -> Violation:
+    """Build a violation that names an anomaly, but has no proof yet.
+
+    Args:
+        anomaly: The anomaly's name, such as "G-single".
+        pattern: A more specific name for the cycle, such as "stale-read", or "".
+        rule: The words for the anomaly.
+        level: The isolation level that it violates.
+        culprit: The transaction to highlight.
+    """
+    if level.isolation == REPEATABLE_READ:
+        level = IsolationLevel(SERIALIZABLE, level.order)
+    message = f"{anomaly} ({rule.name}), so not {level.name}"
+    fields = {"anomaly": anomaly, "pattern": pattern or None, "level": level.name}
+    return Violation(rule, message, culprit, all_keys=True, kind=anomaly, fields=fields)
+
+
+def _make_edge(step: ProofStatement, proof: Sequence[ProofStatement]) -> DependencyEdge:
+    """Convert a step of a cycle to an edge, whose evidence is all that the step rests on."""
+    premises = list(step.premises)
+    for index in premises:  # The loop appends the premises that it finds.
+        premises += [other for other in proof[index].premises if other not in premises]
+    statements = (step, *(proof[index] for index in premises))
+    cited = {citation.op for statement in statements for citation in statement.citations}
+    evidence = tuple(sorted(cited - {step.source.op, step.target.op}))
+    return DependencyEdge(step.source.op, step.target.op, step.kind, step.text, evidence)

@@ -6,7 +6,7 @@ steps. An integer that is called `read` or `write` is a micro-operation of the `
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import Any
 
 import numpy as np
@@ -25,40 +25,51 @@ from weaklink.harness.history.values import value_key
 MAX_PREMISES = 100  # A proof by search can have exponentially many.
 
 
+class TooManyPremisesError(Exception):
+    """A proof has more than MAX_PREMISES premises."""
+
+
 class ProofWriter:
     """Writes the statements of one anomaly, and names transactions T1, T2... by first mention.
 
     Attributes:
         names: The name of each mentioned transaction, by invocation index.
         calls: The same transactions, as the history recorded them.
-        omits_premises: Whether MAX_PREMISES was reached.
     """
 
     def __init__(self, txns: TransactionTable) -> None:
         self._txns = txns
         self.names: dict[int, str] = {}
         self.calls: dict[int, Call] = {}
-        self.omits_premises = False
+        self._witnesses: set[int] = set()  # The transactions whose list reads a proof may cite.
 
     def state_cycle(self, cycle: Sequence[ProofStep]) -> list[ProofStatement]:
-        """Return a statement for each step of `cycle`, followed by those of their premises."""
-        for step in cycle:
-            self._name(step.source)
+        """Return a statement for each step of `cycle`, followed by those of their premises.
+
+        Raises:
+            TooManyPremisesError: If there are more than MAX_PREMISES premises.
+        """
         steps = list(cycle)
         indices = {_identify_step(step): index for index, step in enumerate(steps)}
-        statements = []
-        for index, step in enumerate(steps):  # The loop appends the premises that it finds.
+        premise_indices = []
+        for step in steps:  # The loop appends the premises that it finds.
             premises = self._list_premises(step)
-            if premises and len(steps) >= len(cycle) + MAX_PREMISES:
-                self.omits_premises = True
-                premises = ()
             for premise in premises:
                 if _identify_step(premise) not in indices:
                     indices[_identify_step(premise)] = len(steps)
                     steps.append(premise)
+            premise_indices.append({indices[_identify_step(premise)] for premise in premises})
+            if len(steps) > len(cycle) + MAX_PREMISES:
+                raise TooManyPremisesError
+        self._witnesses = self._choose_witnesses(steps)
+
+        for step in cycle:
+            self._name(step.source)
+        statements = []
+        for index, step in enumerate(steps):
             statement = replace(
                 self._state_step(step),
-                premises=tuple(sorted({indices[_identify_step(other)] for other in premises})),
+                premises=tuple(sorted(premise_indices[index])),
                 is_premise=index >= len(cycle),
             )
             if self._rests_on_guess(step):
@@ -110,7 +121,7 @@ class ProofWriter:
         earlier = MicroOpCitation(self._get_op_index(step.source))
         later = MicroOpCitation(self._get_op_index(step.target))
         if step.kind == "session":
-            text = f"{source} ran before {target} in the same process"
+            text = f"the same client ran {source} before {target}"
             return ProofStatement(text, "process", earlier, later)
         gap = txns.get_call(step.target).invoke.time - txns.get_call(step.source).end_time
         when = f"{format_duration(gap)} " if txns.history.is_timed else ""
@@ -133,15 +144,16 @@ class ProofWriter:
         if (missed := self._find_missed_append(step)) is not None:
             text += f", without {target}'s {self._format(missed)}"
             return ProofStatement(text, "rw", self._cite(read), self._cite(missed))
-        evidence = []
-        if step.writer != INITIAL_WRITER:
-            text += f", which {self._name(step.writer)} wrote,"
-            version = self._get_version(read)
-            evidence.append(self._cite(self._find_write(step.writer, step.key, version)))
         write = self.list_writes(step.target, step.key)[-1]
-        verb = "appended" if self._txns.is_list_append else "overwrote it with"
-        text += f" before {target} {verb} {self._format(write)}"
-        return ProofStatement(text, "rw", self._cite(read), self._cite(write), tuple(evidence))
+        missed_text = f"without seeing {target}'s write of {self._format(write)}"
+        if step.writer == INITIAL_WRITER:
+            return ProofStatement(
+                f"{text}, {missed_text}", "rw", self._cite(read), self._cite(write)
+            )
+        writer = self._name(step.writer)
+        text += f", which {writer} wrote, {missed_text}, which came after {writer}'s"
+        seen = self._find_write(step.writer, step.key, self._get_version(read))
+        return ProofStatement(text, "rw", self._cite(read), self._cite(write), (self._cite(seen),))
 
     def _state_inferred_write_order(
         self, step: ProofStep, source: str, target: str
@@ -178,7 +190,7 @@ class ProofWriter:
         return ProofStatement(text, "ww", self._cite(earlier), self._cite(later), tuple(evidence))
 
     def _state_append_order(self, step: ProofStep, source: str, target: str) -> ProofStatement:
-        read, elements = self.find_ordering_read(step)
+        read, elements = self.find_ordering_read(step, self._witnesses)
         values = self._txns.raw_value(read)
         reader = self._name_owner(read)
         earlier = self._find_write(step.source, step.key, values[elements[0]])
@@ -283,7 +295,13 @@ class ProofWriter:
         if txns.is_list_append:
             text += f", with {value_text}"
         if anomaly.name == "phantom":
-            return ProofStatement(f"{text}, which was never written", "", target, target)
+            text += ", which was never written"
+            write = self._find_only_write(read, elements)
+            if write is None:
+                return ProofStatement(text, "", target, target)
+            other_key = self._format_key(int(txns.key[write]))
+            text += f" to that key: {self._name_owner(write)} wrote it to {other_key}"
+            return ProofStatement(text, CONFLICT, self._cite(write), target)
         key = int(txns.key[read])
         if anomaly.name == "future-read":
             source = self._cite(self._find_write(int(txns.txn[read]), key, value))
@@ -293,19 +311,61 @@ class ProofWriter:
         text += f", which {self._name_owner(write)} wrote, but "
         if anomaly.name == "G1a":
             text += "that transaction aborted"
-            return ProofStatement(text, "wr", self._cite(write), target)
+            return ProofStatement(text, CONFLICT, self._cite(write), target)
         if anomaly.name == "G1b":
             missed = next(other for other in self._list_sibling_writes(write) if other > write)
             text += f"did not see that transaction's later write of {self._format(missed)}"
         else:
             missed = anomaly.other
             text += f"without its earlier append of {self._format(missed)} before it"
-        return ProofStatement(text, "wr", self._cite(write), target, (self._cite(missed),))
+        return ProofStatement(text, CONFLICT, self._cite(write), target, (self._cite(missed),))
 
     # Looking up reads and writes.
 
-    def find_ordering_read(self, step: ProofStep) -> tuple[int, list[int]]:
+    def _find_only_write(self, read: int, elements: Sequence[int]) -> int | None:
+        """Find the write of a register's value or a list's element, if all keys have just one."""
+        txns = self._txns
+        value = txns.value[read]
+        if txns.is_list_append:
+            value = txns.elements[value + txns.checked_indices(read).index(elements[0])]
+        writes = np.flatnonzero(txns.is_write & (txns.value == value))
+        return int(writes[0]) if len(writes) == 1 else None
+
+    def _choose_witnesses(self, steps: Sequence[ProofStep]) -> set[int]:
+        """Return the transactions of `steps`, and those whose reads they cannot do without."""
+        required = {txn for step in steps for txn in self._list_transactions(step)}
+        list_steps = [step for step in steps if is_append_order(step)]
+        readers = [int(self._txns.txn[self.find_ordering_read(step)[0]]) for step in list_steps]
+        witnesses = required.union(readers)
+        for reader in sorted(witnesses - required, reverse=True):
+            others = witnesses - {reader}
+            if all(self._is_shown_by(step, others) for step in list_steps):
+                witnesses = others
+        return witnesses
+
+    def _list_transactions(self, step: ProofStep) -> list[int]:
+        """Return the transactions that a step's statement mentions, apart from a list's reader."""
+        if step.rule == "order":
+            return [step.source, step.target, step.reader]
+        if step.kind == "rw" and step.writer != INITIAL_WRITER and not self.is_evident(step):
+            return [step.source, step.target, step.writer]
+        return [step.source, step.target]
+
+    def _is_shown_by(self, step: ProofStep, readers: Collection[int]) -> bool:
+        """Return whether a list that one of `readers` read shows an order of two appends."""
+        read, elements = self.find_ordering_read(step, readers)
+        if len(elements) != 1:
+            return bool(elements)
+        later = self.list_writes(step.target, step.key)[-1]
+        positions = self._locate_values(read, [self._txns.raw_value(later)])
+        return all(position > elements[0] for position in positions)
+
+    def find_ordering_read(
+        self, step: ProofStep, readers: Collection[int] | None = None
+    ) -> tuple[int, list[int]]:
         """Find the first list read that shows `step.source` appending before `step.target`.
+
+        `readers` are the transactions to search. The default is all.
 
         Returns:
             The read, and the positions of the two transactions' elements in its list. If no read
@@ -317,6 +377,8 @@ class ProofWriter:
         later = self._collect_values(later_writes)
         last = self._collect_values(later_writes[-1:])
         reads = np.flatnonzero((txns.key == step.key) & txns.is_read)
+        if readers is not None:
+            reads = reads[np.isin(txns.txn[reads], list(readers))]
         found: tuple[int, list[int]] = (-1, [])
         for read in reads[np.argsort(txns.ret[txns.txn[reads]], kind="stable")].tolist():
             values = txns.raw_value(read)
@@ -435,6 +497,11 @@ class ProofWriter:
         """Format a key. One that is not a string is called a key, to tell it from a value."""
         name = self._txns.key_names[key]
         return format_value(name) if isinstance(name, str) else f"key {format_value(name)}"
+
+
+def is_append_order(step: ProofStep) -> bool:
+    """Return whether a step is an order of two appends that some list read shows."""
+    return step.kind == "ww" and not step.rule
 
 
 def _identify_step(step: ProofStep) -> Hashable:

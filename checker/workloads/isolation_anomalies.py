@@ -1,7 +1,7 @@
 """Workloads that each detect one anomaly: long fork, writes seen out of order, or write skew.
 
 Except in `causal`, the counterexample is a few reads that each see one write and miss another, so
-that no order of the writes explains them all.
+that no order of the writes explains them all. It has a cycle only if the history has those writes.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import (
     MalformedHistoryError,
@@ -37,12 +38,40 @@ from weaklink.checker.workloads.per_key_base import (
     serialize_op,
     sort_values,
 )
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, DependencyEdge
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    CheckResult,
+    DependencyEdge,
+    name_operations,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import value_key, values_equal
+
+
+def _name_calls(*calls: Call) -> list[str]:
+    """Return the letters of a counterexample's calls, in the order of the arguments."""
+    names = name_operations(call.invoke.index for call in calls)
+    return [names[call.invoke.index] for call in calls]
+
+
+def _make_order_edge(
+    earlier: Call, later: Call, earlier_name: str, later_name: str
+) -> DependencyEdge | None:
+    """Return the arrow for session or real-time order, or None if the calls have neither."""
+    if not earlier.is_ok:
+        return None
+    if earlier.invoke.process == later.invoke.process and earlier.invoke.index < later.invoke.index:
+        label = f"The same client ran {earlier_name} before {later_name}."
+        return make_edge(earlier, later, "process", label)
+    if earlier.end_time < later.invoke.time:
+        return make_edge(
+            earlier, later, "rt", f"{earlier_name} finished before {later_name} began."
+        )
+    return None
+
 
 # Long fork: two readers see two writes in opposite orders.
 
@@ -176,22 +205,46 @@ def _explain_fork(
         f"{label_b}, "
     )
     message += f"but {format_process(second.call)} saw the opposite"
-    edges: list[DependencyEdge] = []
-    for key, label, has_key, lacks_key in (
-        (key_a, label_a, first, second),
-        (key_b, label_b, second, first),
-    ):
-        # Without a writer, this is a self-edge, not plotted.
-        writer = writers.get(key, has_key.call)
-        edges.append(make_edge(writer, has_key.call, "wr", label))
-        edges.append(make_edge(lacks_key.call, writer, "rw", f"{label} is missing"))
-    related = (first.call, *(writers[key] for key in (key_a, key_b) if key in writers))
+    message += total_suffix(count, "forks")
     rule = ConsistencyRule(
         FindingCode.LONG_FORK,
         "long fork",
-        "long fork: two clients saw two writes in opposite orders",
+        "two clients saw two writes in opposite orders (long fork)",
     )
-    return Violation(rule, message + total_suffix(count, "forks"), second.call, related, edges)
+    if key_a not in writers or key_b not in writers:
+        return Violation(rule, message, second.call, (first.call,))
+
+    write_a = writers[key_a]
+    write_b = writers[key_b]
+    names = _name_calls(write_a, first.call, write_b, second.call)
+    write_a_name, first_name, write_b_name, second_name = names
+    edges = (
+        make_edge(
+            write_a,
+            first.call,
+            "wr",
+            f"{first_name} found key {label_a}, which {write_a_name} wrote.",
+        ),
+        make_edge(
+            first.call,
+            write_b,
+            "rw",
+            f"{first_name} did not find key {label_b}, so it came before {write_b_name} wrote it.",
+        ),
+        make_edge(
+            write_b,
+            second.call,
+            "wr",
+            f"{second_name} found key {label_b}, which {write_b_name} wrote.",
+        ),
+        make_edge(
+            second.call,
+            write_a,
+            "rw",
+            f"{second_name} did not find key {label_a}, so it came before {write_a_name} wrote it.",
+        ),
+    )
+    return Violation(rule, message, second.call, (write_a, first.call, write_b), edges)
 
 
 # Causal reverse: a read sees a write, but misses one that completed before that write began.
@@ -218,8 +271,10 @@ class CausalReverseChecker(IndependentChecker):
             writes.setdefault(value_key(call.invoke.value), call)
         invoke_order = {value: i for i, value in enumerate(writes)}
         ack_times = dict.fromkeys(writes, FOREVER)
+        effective = dict(writes)  # A write may have failed, and then been retried.
         for write in reversed(sort_by_completion(ok_calls(calls, "write"))):
             ack_times[value_key(write.invoke.value)] = write.end_time
+            effective[value_key(write.invoke.value)] = write
         ack_order = sorted(writes, key=ack_times.__getitem__)
         times = [ack_times[value] for value in ack_order]
 
@@ -231,8 +286,8 @@ class CausalReverseChecker(IndependentChecker):
             seen = writes.keys() & set(read_elements(read))
             if not seen:
                 continue
-            latest = writes[max(seen, key=invoke_order.__getitem__)]
-            since = latest.invoke.time
+            latest = max(seen, key=invoke_order.__getitem__)
+            since = writes[latest].invoke.time
             expected = bisect_left(times, since)  # Writes acknowledged before `latest` began.
             if expected == sum(map(since.__gt__, map(ack_times.__getitem__, seen))):
                 continue
@@ -245,7 +300,9 @@ class CausalReverseChecker(IndependentChecker):
                     if name != "value"
                 }
                 errors.append(row | {"missing": sort_values(missing), "expected-count": expected})
-                violation = violation or _explain_missing_write(read, latest, writes[missing[0]])
+                violation = violation or _explain_missing_write(
+                    read, effective[latest], effective[missing[0]]
+                )
         data = {"errors": errors, "error-count": count}
         return KeyResult(data, violation, None if reads else NO_READS)
 
@@ -264,12 +321,18 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
         f"{format_process(read)} read {new} without {old}, which had been written before the "
         f"write of {new} began"
     )
+    write_name, latest_name, read_name = _name_calls(write, latest, read)
     edges = (
-        make_edge(write, latest, "rt"),
-        make_edge(latest, read, "wr", new),
-        make_edge(read, write, "rw", f"{old} is missing"),
+        make_edge(write, latest, "rt", f"{write_name} finished before {latest_name} began."),
+        make_edge(latest, read, "wr", f"{read_name} returned {new}, which {latest_name} wrote."),
+        make_edge(
+            read,
+            write,
+            "rw",
+            f"{read_name} did not return {old}, so it came before {write_name} wrote it.",
+        ),
     )
-    headline = f"a read saw the write of {new}, but not the earlier write of {old}"
+    headline = f"a read saw the write of {new}, but not the earlier write of {old} (causal reverse)"
     return Violation(
         ConsistencyRule(FindingCode.EARLIER_WRITE_MISSING, "earlier write missing", headline),
         message,
@@ -358,7 +421,8 @@ def _explain_missing_part(
     rule = ConsistencyRule(
         FindingCode.EARLIER_WRITE_MISSING,
         "earlier part missing",
-        "a read saw a client's later insert, but not its earlier one",
+        "a read saw a client's later insert, but not its earlier one "
+        "(violation of sequential consistency)",
     )
 
     writes = [call for call in calls if call.invoke.f != "read" and _has_key(call.invoke, key)]
@@ -368,8 +432,21 @@ def _explain_missing_part(
         return Violation(rule, message, read)
     old = writes[0]
     new = writes[-1]
-    edges = [make_edge(old, new, "process"), make_edge(new, read, "wr", later)]
-    edges += [make_edge(read, old, "rw", "an earlier part is missing")]
+    old_name, new_name, read_name = _name_calls(old, new, read)
+    edges = [
+        make_edge(new, read, "wr", f"{read_name} found part {later}, which {new_name} inserted."),
+        make_edge(
+            read,
+            old,
+            "rw",
+            f"{read_name} then did not find an earlier part, which {old_name} had inserted first.",
+        ),
+    ]
+    if old is not new:
+        order = _make_order_edge(old, new, old_name, new_name)
+        if order is None:
+            return Violation(rule, message, read)
+        edges.append(order)
     return Violation(rule, message, read, writes, edges)
 
 
@@ -414,6 +491,7 @@ class CausalChecker(IndependentChecker):
         value: Any = 0
         pending: list[Any] = []
         last: Call | None = None
+        sources: list[Call] = []  # For each value so far, the write, or the first read of it.
         has_links = False
         for call in calls:
             op = call.completion
@@ -432,22 +510,25 @@ class CausalChecker(IndependentChecker):
                     f"names position {formatting.format_value(link)} as its predecessor, but the "
                     f"previous operation had position {formatting.format_value(last_position)}"
                 )
-                return _causal_failure(
-                    call, last, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
+                violation = _make_causal_violation(
+                    call, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
                 )
+                related = [last] if last else []
+                return KeyResult({"error": violation.message}, replace(violation, related=related))
 
             if op.f == "write":
                 value = call.invoke.value if op.value is None else op.value
+                sources.append(call)
             elif not values_equal(0 if op.value is None else op.value, value):
                 if value_key(op.value) not in pending:
                     error = (
                         f"returned {formatting.format_value(op.value)}, not "
                         f"{formatting.format_value(value)}"
                     )
-                    return _causal_failure(
-                        call, last, FindingCode.CAUSAL_WRONG_VALUE, "wrong value", error
-                    )
+                    violation = _explain_wrong_value(call, sources, error)
+                    return KeyResult({"error": violation.message}, violation)
                 value = op.value
+                sources.append(call)
                 pending.remove(value_key(value))
             last = call
 
@@ -457,20 +538,41 @@ class CausalChecker(IndependentChecker):
         return KeyResult({}, unknown_reason=no_links if last and not has_links else None)
 
 
-def _causal_failure(
-    call: Call, previous: Call | None, code: FindingCode, name: str, error: str
-) -> KeyResult:
-    """Build the invalid result for a call that violates causal order after `previous`.
-
-    `name` is the short name of the violated rule, and `error` says what the call did wrong.
-    """
-    related = () if previous is None else (previous,)
-    edges = tuple(
-        make_edge(prior, call, "process", "was the previous operation") for prior in related
-    )
+def _make_causal_violation(call: Call, code: FindingCode, name: str, error: str) -> Violation:
+    """Build the violation of the rule `name`. `error` says what the call did wrong."""
     message = f"{format_process(call)}'s {call.invoke.f} {error}"
-    rule = ConsistencyRule(code, name, f"causal order is broken: a {call.invoke.f} {error}")
-    return KeyResult({"error": message}, Violation(rule, message, call, related, edges))
+    headline = f"a {call.invoke.f} {error} (violation of causal order)"
+    return Violation(ConsistencyRule(code, name, headline), message, call)
+
+
+def _explain_wrong_value(read: Call, sources: Sequence[Call], error: str) -> Violation:
+    """Build the violation for a read that did not return the value of the last of `sources`.
+
+    It has a cycle if that is a write, and the read returned the initial value or an earlier write.
+    """
+    violation = _make_causal_violation(read, FindingCode.CAUSAL_WRONG_VALUE, "wrong value", error)
+    without_cycle = replace(violation, related=sources[-1:])
+    if not sources or sources[-1].invoke.f != "write":
+        return without_cycle
+    write = sources[-1]
+    older = [
+        call
+        for call in filter_calls(sources[:-1], "write")
+        if values_equal(call.invoke.value, read.result)
+    ][-1:]
+    write_name, read_name, *older_names = _name_calls(write, read, *older)
+    if older and _make_order_edge(older[0], write, older_names[0], write_name):
+        origin = f"the value of {older_names[0]}, which ran before {write_name}"
+    elif not older and (read.result is None or values_equal(read.result, 0)):
+        origin = "the initial value"
+    else:
+        return without_cycle
+    order = _make_order_edge(write, read, write_name, read_name)
+    if order is None:
+        return without_cycle
+    label = f"{read_name} still returned {origin}. So {read_name} came before {write_name}."
+    edges = (order, make_edge(read, write, "rw", label, older))
+    return replace(violation, related=[*older, write], edges=edges)
 
 
 # Adya's G2: two transactions each miss the other's insert in a predicate read.
@@ -515,12 +617,16 @@ class WriteSkewChecker(IndependentChecker):
         )
         message += "although each inserts only if the key has no row"
         message += total_suffix(len(illegal), "such keys")
+        first_name, second_name = _name_calls(first, second)
+        label = (
+            "{0} inserted a row, so it had found none. It therefore came before the insert of {1}."
+        )
         edges = (
-            make_edge(first, second, "rw", "found no row"),
-            make_edge(second, first, "rw", "found no row"),
+            make_edge(first, second, "rw", label.format(first_name, second_name)),
+            make_edge(second, first, "rw", label.format(second_name, first_name)),
         )
         headline = (
-            "write skew: two transactions both inserted a row, though only one insert is allowed"
+            "two transactions both inserted a row, though only one insert is allowed (write skew)"
         )
         return KeyResult(
             data,

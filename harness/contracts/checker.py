@@ -122,7 +122,7 @@ class ProofStatement(Struct, frozen=True):
     Attributes:
         text: One sentence without a period, which uses the names in `Anomaly.op_names`.
         kind: The edge from `source` to `target`: "wr", "ww", "rw", "rt", "process" or CONFLICT.
-            It is "" if there is no edge, because the statement is about a single read, or holds
+            It is "" if there is no edge, because the statement cites only a read, or holds
             only under an assumption that the proof refutes.
         source: The start of the edge. That of "rt" and "process" is a whole transaction.
         target: The end of the edge.

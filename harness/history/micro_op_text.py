@@ -23,8 +23,12 @@ class MarkedText(Struct, frozen=True):
     marks: tuple[tuple[int, int], ...] = ()
 
 
-def abbreviate_value(value: Any, cited: Collection[int] = (), prefix: str = "") -> MarkedText:
-    """Format a value after `prefix`. A list keeps its end, and its `cited` positions are marked.
+def abbreviate_value(
+    value: Any, cited: Collection[int] = (), prefix: str = "", shown: Collection[int] = ()
+) -> MarkedText:
+    """Format a value after `prefix`.
+
+    A list keeps its end, its `shown` positions, and its `cited` positions, which are marked.
 
     >>> abbreviate_value(list(range(20)), [2, 3])
     MarkedText(text='[..., 2, 3, ..., 17, 18, 19]', marks=((6, 7), (9, 10)))
@@ -35,7 +39,7 @@ def abbreviate_value(value: Any, cited: Collection[int] = (), prefix: str = "") 
     text = prefix + "["
     marks = []
     previous = -1
-    for index in sorted({*cited, *range(tail_start, len(value))}):
+    for index in sorted({*cited, *shown, *range(tail_start, len(value))}):
         if index > previous + 1:
             text += "..., "
         element = _format_element(value[index])
@@ -72,13 +76,15 @@ def list_micro_ops(call: Call) -> Sequence[Sequence[Any]]:
     return micro_ops
 
 
-def format_micro_op(call: Call, position: int, cited: Collection[int] = ()) -> MarkedText:
+def format_micro_op(
+    call: Call, position: int, cited: Collection[int] = (), shown: Collection[int] = ()
+) -> MarkedText:
     """Format a micro-operation, as in "r x [1, 2]". A read without a result is "r x ?"."""
     f, key, value = list_micro_ops(call)[position]
     prefix = f"{f} {format_unquoted(key, 40)} "
     if f == "r" and not call.is_ok:
         return MarkedText(prefix + "?")
-    return abbreviate_value(value, cited, prefix)
+    return abbreviate_value(value, cited, prefix, shown)
 
 
 def _format_element(value: Any) -> str:

@@ -27,12 +27,7 @@ from weaklink.harness.report.plots.swimlanes import (
     index_calls,
 )
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle, name_anomaly_ops
-from weaklink.harness.report.proof_text import (
-    format_conclusion,
-    format_op_label,
-    format_statement,
-    format_statement_tag,
-)
+from weaklink.harness.report.proof_text import format_conclusion, format_op_label, format_statement
 
 # Only this many anomalies get a timeline. The verdict line has the total.
 MAX_ANOMALIES_SHOWN = 3
@@ -198,12 +193,9 @@ def describe_edges(
 
 
 def _describe_proof(anomaly: Anomaly) -> list[str]:
-    lines = [
-        f"({format_statement_tag(index, statement)}) {format_statement(statement)}"
-        for index, statement in enumerate(anomaly.proof)
-    ]
-    if conclusion := format_conclusion(anomaly):
-        lines.insert(0, _to_ascii(conclusion))
+    lines = [_to_ascii(format_conclusion(anomaly))]
+    for number, statement in enumerate(anomaly.proof, 1):
+        lines.append(f"({number}) {format_statement(anomaly, statement)}")
     return lines
 
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.checker import Anomaly, ProofStatement
+from collections.abc import Collection
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.checker import CONFLICT, Anomaly, ProofStatement
 from weaklink.harness.history.formatting import (
     format_call_label,
     join_with_conjunction,
@@ -11,9 +15,30 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO, OK
+from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 MAX_WHOLE_TRANSACTION = 4  # The label of a longer one has only the cited micro-operations.
 _OUTCOME_SYMBOLS = {OK: "✓", FAIL: "✗", INFO: "?"}
+_ARROW_VERBS = {  # Each reads as a sentence, from an arrow's start to its end.
+    "wr": "was seen by",
+    "ww": "written before",
+    "rw": "did not see",
+    "rt": "finished before",
+    "process": "ran before",
+}
+_NOTATION = {
+    "r": '"r x 1" read key x and got 1',
+    "w": '"w x 1" wrote 1 to key x',
+    "append": '"append x 1" added 1 to the end of the list x',
+}
+
+
+class ArrowMeaning(Struct, frozen=True):
+    """An entry in the legend of a proof. `kind` and `is_premise` are as in a ProofStatement."""
+
+    kind: str
+    text: str
+    is_premise: bool = False
 
 
 def find_cited_micro_ops(anomaly: Anomaly, op: int) -> dict[int, set[int]]:
@@ -42,25 +67,61 @@ def format_op_label(anomaly: Anomaly, call: Call) -> str:
     return f"{name}: {', '.join(parts)} {_OUTCOME_SYMBOLS[call.outcome]}"
 
 
-def format_statement_tag(index: int, statement: ProofStatement) -> str:
-    """Format the label that an edge shares with its sentence, such as "2 rw"."""
-    return f"{index + 1} {statement.kind}".rstrip()
+def format_arrow_label(index: int, statement: ProofStatement) -> str:
+    """Format the label of a statement's edge, such as "2: did not see (anti-dependency)"."""
+    if statement.kind == CONFLICT:
+        return f"{index + 1}: contradicts"
+    return f"{index + 1}: {_ARROW_VERBS[statement.kind]} ({EDGE_KINDS[statement.kind].term})"
 
 
-def format_statement(statement: ProofStatement) -> str:
-    """Format a statement as a sentence, with the numbers of its premises."""
+def list_arrow_meanings(anomaly: Anomaly) -> list[ArrowMeaning]:
+    """Return the legend for the kinds of edge in a proof."""
+    edges = [statement for statement in anomaly.proof if statement.kind]
+    meanings = []
+    for kind in dict.fromkeys(statement.kind for statement in edges):
+        if kind == CONFLICT:
+            meanings.append(ArrowMeaning(kind, "these two contradict each other"))
+        else:
+            meanings.append(ArrowMeaning(kind, EDGE_KINDS[kind].title))
+    if any(statement.is_premise for statement in edges):
+        text = "dashed: not part of the cycle, but a reason for one of its steps"
+        meanings.append(ArrowMeaning("", text, is_premise=True))
+    return meanings
+
+
+def describe_notation(cell_texts: Collection[str]) -> str:
+    """Explain the notation of the micro-operations that a graph shows."""
+    functions = {text.partition(" ")[0] for text in cell_texts}
+    parts = [meaning for f, meaning in _NOTATION.items() if f in functions]
+    sentence = f"Each row is a transaction: {'; '.join(parts)}."
+    if any("..., " in text for text in cell_texts):
+        sentence += ' In a list, "..." hides only elements that no transaction here appended.'
+    return sentence
+
+
+def format_violated_level(anomaly: Anomaly) -> str:
+    """Format the name of a transaction anomaly, and the level that it violates."""
+    assert anomaly.finding is not None
+    return f'This anomaly, {anomaly.kind}, violates the level "{anomaly.finding.details["level"]}".'
+
+
+def format_statement(anomaly: Anomaly, statement: ProofStatement) -> str:
+    """Format a statement as a sentence, with its premises, and any order that it only implies."""
     text = sanitize_line(statement.text)
     if statement.premises:
         numbers = [str(index + 1) for index in statement.premises]
         text += f" (see {join_with_conjunction(numbers, 'and')})"
+    if statement.kind in ("wr", "rw"):
+        names = dict(anomaly.op_names)
+        text += f". So {names[statement.source.op]} comes before {names[statement.target.op]}"
     return f"{text[0].upper()}{text[1:]}."
 
 
 def format_conclusion(anomaly: Anomaly) -> str:
-    """Format the contradiction in a proof's cycle. Return "" if it has no cycle."""
+    """Format the contradiction in a proof's cycle. Without a cycle, say that none is needed."""
     cycle = [statement for statement in anomaly.proof if not statement.is_premise]
     if len(cycle) < 2:
-        return ""
+        return "No cycle is needed: this is wrong in every order of the transactions."
     names = dict(anomaly.op_names)
     path = " → ".join(names[statement.source.op] for statement in (*cycle, cycle[0]))
     return f"Each must precede the next, which is impossible: {path}."

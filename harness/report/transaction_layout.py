@@ -2,7 +2,8 @@
 
 Each transaction is a row of cells, one for each micro-operation, which wraps into several *lines*.
 Edges never cross a cell. They run in the *channels* between lines, where each has its own
-horizontal track, and pass other lines in a *gutter* at the side. Channel n is above line n.
+horizontal track, and pass other lines in a *gutter* at the side. Channel n is above line n. An
+edge's label is above its first track, in the nearest space that no edge crosses.
 
 The unit is the CSS pixel, and y grows downwards. All text is monospaced, so that its width is known
 without a font.
@@ -11,17 +12,20 @@ without a font.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from itertools import pairwise
+from math import inf
 from unicodedata import east_asian_width
 
 from msgspec import Struct
 
 from weaklink.harness.contracts.checker import CONFLICT, Anomaly, ProofStatement
-from weaklink.harness.history.formatting import format_route, sanitize_line, truncate_end
+from weaklink.harness.history.formatting import format_route, sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import MarkedText, format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO
-from weaklink.harness.report.proof_text import find_cited_micro_ops, format_statement_tag
+from weaklink.harness.history.values import value_key
+from weaklink.harness.report.proof_text import find_cited_micro_ops, format_arrow_label
 
 FONT_SIZE = 12
 _CHAR_WIDTH = 7.25
@@ -29,12 +33,13 @@ _WRAP_WIDTH = 800
 _PADDING = 5  # Between a box and its text.
 _GAP = 3  # Around a cell.
 _CELL_HEIGHT = 20
-_TRACK_HEIGHT = 15
+_TRACK_HEIGHT = 8
+_LABEL_HEIGHT = 16
+_LABEL_CLEARANCE = 6  # Between a label and a vertical segment.
 _CHANNEL_MARGIN = 10  # Above and below the tracks. An arrowhead fits in it.
 _GUTTER_SPACING = 10
 _PORT_SPACING = 30  # The preferred distance between the vertical segments in a channel.
 _ARROW_LENGTH = 8
-_MAX_ROUTE_CHARS = 28
 _OUTCOME_SUFFIXES = {FAIL: ", aborted", INFO: ", outcome unknown"}
 
 Point = tuple[float, float]
@@ -89,12 +94,21 @@ class TransactionRow(Struct, frozen=True):
 
 
 class ProofArrow(Struct, frozen=True):
-    """The edge of a statement. `head` is a triangle, or empty if the edge has no direction."""
+    """The edge of a statement.
+
+    Attributes:
+        statement: The statement.
+        points: The corners of the line.
+        head: A triangle, or nothing if the edge has no direction.
+        label: The statement's number, and the meaning of the edge.
+        leader: The ends of a line from the edge to a label that is not next to it, or nothing.
+    """
 
     statement: ProofStatement
     points: list[Point]
     head: list[Point]
     label: LayoutBox
+    leader: list[Point]
 
 
 class TransactionLayout(Struct, frozen=True):
@@ -105,6 +119,10 @@ class TransactionLayout(Struct, frozen=True):
     height: float
     rows: list[TransactionRow]
     arrows: list[ProofArrow]
+
+    @property
+    def cell_texts(self) -> list[str]:
+        return [cell.box.text for row in self.rows for cell in row.cells]
 
 
 class _Anchor(Struct, frozen=True):
@@ -147,6 +165,15 @@ class _Route(Struct):
         first, last = sorted((self.source.channel, self.target.channel))
         return range(first, last + 1)
 
+    @property
+    def points(self) -> list[Point]:
+        start_y = self.track_y[self.source.channel]
+        end_y = self.track_y[self.target.channel]
+        points = [self.source.point, (self.source.x, start_y)]
+        if self.gutter_x is not None:
+            points += [(self.gutter_x, start_y), (self.gutter_x, end_y)]
+        return [*points, (self.target.x, end_y), self.target.point]
+
 
 def lay_out_transactions(anomaly: Anomaly, calls: Mapping[int, Call]) -> TransactionLayout:
     """Lay out the transactions and edges of a proof.
@@ -170,6 +197,12 @@ class _LayoutBuilder:
         self._lines: list[list[LayoutBox]] = []
         self._anchors: dict[tuple[int, int | None], _Anchor] = {}
         self._verticals: dict[int, list[float]] = defaultdict(list)  # Their x, by channel.
+        self._appends = {
+            (value_key(key), value_key(value))
+            for op, _ in anomaly.op_names
+            for f, key, value in list_micro_ops(calls[op])
+            if f == "append"
+        }
 
     def build(self) -> TransactionLayout:
         names = dict(self._anomaly.op_names)
@@ -189,7 +222,8 @@ class _LayoutBuilder:
             row.frame.y = row.name.y - _GAP
             row.frame.width = right
             row.frame.height = last_line[0].bottom + _GAP - row.frame.y
-        arrows = [self._make_arrow(route) for route in routes]
+        segments = [segment for route in routes for segment in pairwise(route.points)]
+        arrows = [_make_arrow(route, segments) for route in routes]
         xs = [0, right]
         for arrow in arrows:
             xs += [arrow.label.x, arrow.label.right, *(x for x, _ in arrow.points)]
@@ -205,7 +239,9 @@ class _LayoutBuilder:
         cells = []
         x = indent
         for position in range(len(list_micro_ops(call))):
-            content = format_micro_op(call, position, cited.get(position, ()))
+            elements = cited.get(position, ())
+            shown = self._select_elements(call, position, elements)
+            content = format_micro_op(call, position, elements, shown)
             box = _make_text_box(content.text, x)
             if box.right > _WRAP_WIDTH and x > indent:
                 self._lines.append([])
@@ -219,6 +255,20 @@ class _LayoutBuilder:
         frame = LayoutBox(0, 0, 0, 0)
         self._anchors[op, None] = _Anchor(frame, indent, first_line, len(self._lines) - 1)
         return TransactionRow(op, frame, name_box, caption_box, cells)
+
+    def _select_elements(self, call: Call, position: int, cited: Collection[int]) -> list[int]:
+        """Return the further positions of a list that show what it lacks, and where it differs.
+
+        These are the appends of the drawn transactions, and the predecessors of `cited` elements.
+        """
+        f, key, elements = list_micro_ops(call)[position]
+        if f != "r" or not isinstance(elements, (list, tuple)):
+            return []
+        return [
+            index
+            for index, element in enumerate(elements)
+            if index + 1 in cited or (value_key(key), value_key(element)) in self._appends
+        ]
 
     def _choose_ports(self, index: int, statement: ProofStatement) -> _Route:
         """Attach an edge to the sides of its anchors that face each other, or else below both."""
@@ -276,7 +326,9 @@ class _LayoutBuilder:
             if tracks := routes_by_channel[channel]:
                 y += _CHANNEL_MARGIN
                 for route in _order_tracks(tracks, channel):
-                    route.track_y[channel] = y + _TRACK_HEIGHT / 2
+                    if channel == route.source.channel:
+                        y += _LABEL_HEIGHT
+                    route.track_y[channel] = y + _GAP
                     y += _TRACK_HEIGHT
                 y += _CHANNEL_MARGIN
             elif channel in first_lines and channel > 0:
@@ -291,27 +343,45 @@ class _LayoutBuilder:
                 y += _CELL_HEIGHT
         return y
 
-    def _make_arrow(self, route: _Route) -> ProofArrow:
-        source = route.source
-        target = route.target
-        start_y = route.track_y[source.channel]
-        end_y = route.track_y[target.channel]
-        points = [source.point, (source.x, start_y)]
-        if route.gutter_x is not None:
-            points += [(route.gutter_x, start_y), (route.gutter_x, end_y)]
-        points += [(target.x, end_y), target.point]
-        head = []
-        if route.statement.kind != CONFLICT:
-            x, y = target.point
-            base = y + _ARROW_LENGTH if target.is_below else y - _ARROW_LENGTH
-            head = [(x, y), (x - _ARROW_LENGTH / 2, base), (x + _ARROW_LENGTH / 2, base)]
-        text = format_statement_tag(route.index, route.statement)
-        width = _measure(text) + _PADDING
-        left, right = sorted((source.x, points[2][0]))
-        center = _find_free_x(left, right, self._verticals[source.channel], width / 2 + _PADDING)
-        label_height = _TRACK_HEIGHT - 2
-        label = LayoutBox(center - width / 2, start_y - label_height / 2, width, label_height, text)
-        return ProofArrow(route.statement, points, head, label)
+
+def _make_arrow(route: _Route, segments: Sequence[tuple[Point, Point]]) -> ProofArrow:
+    """Add the head and the label to an edge. `segments` are those of all edges."""
+    points = route.points
+    head = []
+    if route.statement.kind != CONFLICT:
+        x, y = points[-1]
+        base = y + _ARROW_LENGTH if route.target.is_below else y - _ARROW_LENGTH
+        head = [(x, y), (x - _ARROW_LENGTH / 2, base), (x + _ARROW_LENGTH / 2, base)]
+
+    (start_x, y), (end_x, _) = points[1:3]
+    text = format_arrow_label(route.index, route.statement)
+    label = LayoutBox(0, y - _LABEL_HEIGHT - 1, _measure(text), _LABEL_HEIGHT, text)
+    obstacles = [
+        x0
+        for (x0, y0), (_, y1) in segments
+        if min(y0, y1) < label.bottom + _GAP and max(y0, y1) > label.y
+    ]
+    left, right = sorted((start_x, end_x))
+    label.x = _place_label(label.width, left, right, [*obstacles, left, right])
+    leader = []
+    if label.x > right + _LABEL_CLEARANCE:
+        leader = [(right, y), (label.right, y)]
+    elif label.right < left - _LABEL_CLEARANCE:
+        leader = [(left, y), (label.x, y)]
+    return ProofArrow(route.statement, points, head, label, leader)
+
+
+def _place_label(width: float, left: float, right: float, obstacles: Sequence[float]) -> float:
+    """Return the x at which a label is nearest to the range from `left` to `right`."""
+    centered = (left + right - width) / 2
+    candidates = []
+    for before, after in pairwise([-inf, *sorted(obstacles), inf]):
+        first = before + _LABEL_CLEARANCE
+        last = after - _LABEL_CLEARANCE - width
+        if first <= last:
+            candidates.append(min(max(centered, first), last))
+    # Among equals, the right side has more space.
+    return min(candidates, key=lambda x: (round(abs(x - centered)), -x))
 
 
 def _order_tracks(routes: Sequence[_Route], channel: int) -> list[_Route]:
@@ -347,8 +417,7 @@ def _make_marks(content: MarkedText, text_x: float) -> list[LayoutBox]:
 
 
 def _format_caption(call: Call) -> str:
-    route = truncate_end(sanitize_line(format_route(call)), _MAX_ROUTE_CHARS)
-    return route + _OUTCOME_SUFFIXES.get(call.outcome, "")
+    return sanitize_line(format_route(call)) + _OUTCOME_SUFFIXES.get(call.outcome, "")
 
 
 def _measure(text: str) -> float:

@@ -6,12 +6,14 @@ from collections.abc import Iterable, Mapping
 
 from markupsafe import Markup
 
-from weaklink.harness.contracts.checker import Anomaly
+from weaklink.harness.contracts.checker import CONFLICT, Anomaly
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.proof_text import (
+    ArrowMeaning,
+    describe_notation,
     format_conclusion,
     format_statement,
-    format_statement_tag,
+    list_arrow_meanings,
 )
 from weaklink.harness.report.transaction_layout import (
     FONT_SIZE,
@@ -27,8 +29,10 @@ _GRAPH = Markup(
     '<svg role="group" aria-label="The transactions and their dependencies" font-size="{font_size}"'
     ' width="{layout.width}" height="{layout.height}"'
     ' viewBox="{layout.left} 0 {layout.width} {layout.height}">{shapes}</svg></div>'
-    '<div class="txn-proof"><p>{conclusion}</p><dl>{sentences}</dl></div></div>'
+    '<div class="txn-proof"><p>{conclusion}</p><dl>{sentences}</dl></div>'
+    '<p class="txn-legend">{legend}<span>{notation}</span></p></div>'
 )
+_MEANING = Markup('<span><b class="txn-{}">{}</b> {}</span>')
 _SENTENCE = Markup('<dt class="txn-{}">{}</dt><dd>{}</dd>')
 _ROW = Markup('<g class="txn-row" data-op="{}" tabindex="0" role="button">{}</g>')
 _GROUP = Markup('<g class="{}">{}</g>')
@@ -40,10 +44,11 @@ _TEXT = Markup(
     '<text class="{1}" x="{0.center}" y="{0.baseline}" textLength="{0.text_width}">{0.text}</text>'
 )
 _ARROW = Markup('<polyline points="{}"/><polygon points="{}"/>')
+_LEADER = Markup('<polyline class="txn-leader" points="{}"/>')
 
 
 def render_transaction_graph(anomaly: Anomaly, calls: Mapping[int, Call]) -> Markup:
-    """Render an anomaly's transactions, its edges, and a sentence for each edge.
+    """Render an anomaly's transactions, its edges, a sentence for each edge, and a legend.
 
     Args:
         anomaly: Any anomaly.
@@ -63,10 +68,8 @@ def render_transaction_graph(anomaly: Anomaly, calls: Mapping[int, Call]) -> Mar
         *map(_render_label, layout.arrows),
     ]
     sentences = [
-        _SENTENCE.format(
-            statement.kind, format_statement_tag(index, statement), format_statement(statement)
-        )
-        for index, statement in enumerate(anomaly.proof)
+        _SENTENCE.format(statement.kind, number, format_statement(anomaly, statement))
+        for number, statement in enumerate(anomaly.proof, 1)
     ]
     return _GRAPH.format(
         layout=layout,
@@ -74,7 +77,18 @@ def render_transaction_graph(anomaly: Anomaly, calls: Mapping[int, Call]) -> Mar
         shapes=Markup().join(shapes),
         conclusion=format_conclusion(anomaly),
         sentences=Markup().join(sentences),
+        legend=Markup().join(map(_render_meaning, list_arrow_meanings(anomaly))),
+        notation=describe_notation(layout.cell_texts),
     )
+
+
+def _render_meaning(meaning: ArrowMeaning) -> Markup:
+    symbol = "→"
+    if meaning.is_premise:
+        symbol = "- -"
+    elif meaning.kind == CONFLICT:
+        symbol = "—"
+    return _MEANING.format(meaning.kind, symbol, meaning.text)
 
 
 def _render_row(row: TransactionRow) -> Markup:
@@ -103,7 +117,8 @@ def _render_arrow(arrow: ProofArrow) -> Markup:
 
 
 def _render_label(arrow: ProofArrow) -> Markup:
-    return _GROUP.format(f"txn-{arrow.statement.kind}", _render_box(arrow.label, "txn-label"))
+    shapes = _TEXT.format(arrow.label, "txn-label") + _LEADER.format(_format_points(arrow.leader))
+    return _GROUP.format(f"txn-{arrow.statement.kind}", shapes)
 
 
 def _format_points(points: Iterable[Point]) -> str:

@@ -60,6 +60,7 @@ from weaklink.harness.report.plots.swimlanes import (
 )
 from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
+from weaklink.harness.report.proof_text import format_violated_level
 
 WIDTH = 1008.0  # In points; 1400 pixels.
 MAX_OPS_WITHOUT_CYCLE = 26  # A cycle is always drawn with all its operations.
@@ -142,6 +143,8 @@ def _add_header(sketch: Sketch, title: str, anomaly: Anomaly) -> float:
     bottom = sketch.add_paragraph(_MARGIN + 13, 17, width - 13, sanitize_line(title), _TITLE_FONT)
     sketch.add_box(Area(_MARGIN, 18, _MARGIN + 5, bottom - 1), ShapeStyle(RED))
     description = sanitize_line(anomaly.description)
+    if anomaly.proof:  # Its panel has the sentences of the description.
+        description = format_violated_level(anomaly)
     return sketch.add_paragraph(_MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT) + 16
 
 

@@ -1,19 +1,22 @@
-"""Draw the proof of a transaction anomaly: its graph, and a sentence for each edge."""
+"""Draw the proof of a transaction anomaly: its graph, a sentence for each edge, and a legend."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from weaklink.harness.contracts.checker import CONFLICT, Anomaly
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
-from weaklink.harness.report.plots.canvas import add_point_axes, measure_text, wrap_to_width
+from weaklink.harness.report.plots.canvas import add_point_axes
 from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
+from weaklink.harness.report.plots.sketch import Font, Sketch
 from weaklink.harness.report.proof_text import (
+    ArrowMeaning,
+    describe_notation,
     format_conclusion,
     format_statement,
-    format_statement_tag,
+    list_arrow_meanings,
 )
 from weaklink.harness.report.transaction_layout import (
     FONT_SIZE,
@@ -28,14 +31,18 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 _POINTS_PER_PIXEL = 0.8
-_SENTENCE_FONT_SIZE = 10.0
-_LINE_HEIGHT = 14.0
+_SENTENCE_FONT = Font(10)
+_CONCLUSION_FONT = Font(10, weight="bold")
+_LEGEND_FONT = Font(9, MUTED_COLOR)
 _SENTENCE_GAP = 5.0
 _GRAPH_GAP = 20.0
-_MIN_TEXT_WIDTH = 240.0  # With less space next to the graph, the sentences go below it.
+_SYMBOL_WIDTH = 24.0  # Of a sentence's number, and of an arrow in the legend.
+_MIN_TEXT_WIDTH = 330.0  # With less space next to the graph, the sentences go below it.
+_LINE_WIDTH = 1.4
 _FRAME_COLOR = "#F5F6F8"
-_MARK_COLOR = "#F7DE9A"
-_KIND_COLORS = {name: kind.color for name, kind in EDGE_KINDS.items()} | {CONFLICT: RED}
+_MARK_COLOR = "#E3B34170"
+_KIND_COLORS = {name: kind.color for name, kind in EDGE_KINDS.items()}
+_KIND_COLORS |= {CONFLICT: RED, "": TEXT_COLOR}
 
 
 class TransactionGraphPanel:
@@ -49,38 +56,59 @@ class TransactionGraphPanel:
         self._layout = lay_out_transactions(anomaly, calls)
         self._width = width
         self._scale = min(_POINTS_PER_PIXEL, width / self._layout.width)
-        self._texts: list[tuple[float, float, str, dict[str, Any]]] = []
-        graph_height = self._layout.height * self._scale
+        self._sketch = Sketch()
+        graph_bottom = self._layout.height * self._scale + _SENTENCE_GAP
         text_left = self._layout.width * self._scale + _GRAPH_GAP
         if width - text_left >= _MIN_TEXT_WIDTH:
             text_bottom = self._add_sentences(anomaly, text_left, 0)
         else:
-            text_bottom = self._add_sentences(anomaly, 0, graph_height + _SENTENCE_GAP)
-        self.height = max(graph_height, text_bottom)
+            text_bottom = self._add_sentences(anomaly, 0, graph_bottom)
+        self.height = self._add_legend(anomaly, max(graph_bottom, text_bottom) + _SENTENCE_GAP)
 
     def _add_sentences(self, anomaly: Anomaly, left: float, y: float) -> float:
-        """Position the sentences below `y`, and return where they end."""
-        tags = [format_statement_tag(*numbered) for numbered in enumerate(anomaly.proof)]
-        indent = max(measure_text(tag, _SENTENCE_FONT_SIZE, "bold") for tag in tags) + 10
-        y = self._add_paragraph(format_conclusion(anomaly), left, y)
-        for tag, statement in zip(tags, anomaly.proof, strict=True):
-            color = _KIND_COLORS.get(statement.kind, TEXT_COLOR)
-            self._add_paragraph(tag, left, y, color=color, weight="bold")
-            y = self._add_paragraph(format_statement(statement), left + indent, y)
+        """Add the sentences below `y`, and return where they end."""
+        sketch = self._sketch
+        width = self._width - left
+        y = sketch.add_paragraph(left, y, width, format_conclusion(anomaly), _CONCLUSION_FONT)
+        for number, statement in enumerate(anomaly.proof, 1):
+            y += _SENTENCE_GAP
+            font = Font(_SENTENCE_FONT.size, _KIND_COLORS[statement.kind], "bold")
+            sketch.add_text(left, y, str(number), font)
+            text = format_statement(anomaly, statement)
+            y = sketch.add_paragraph(
+                left + _SYMBOL_WIDTH, y, width - _SYMBOL_WIDTH, text, _SENTENCE_FONT
+            )
         return y
 
-    def _add_paragraph(self, text: str, x: float, y: float, **style: Any) -> float:
-        for line in wrap_to_width(text, self._width - x, _SENTENCE_FONT_SIZE, len(text)):
-            y += _LINE_HEIGHT
-            self._texts.append((x, y, line, style))
-        return y + _SENTENCE_GAP
+    def _add_legend(self, anomaly: Anomaly, y: float) -> float:
+        """Add the meanings of the arrows and the cells below `y`, and return where they end."""
+        x = 0.0
+        for meaning in list_arrow_meanings(anomaly):
+            if x + _SYMBOL_WIDTH + _LEGEND_FONT.measure(meaning.text) > self._width:
+                x = 0
+                y += _LEGEND_FONT.line_height
+            self._add_legend_symbol(meaning, x, y + _LEGEND_FONT.line_height / 2)
+            x = self._sketch.add_text(x + _SYMBOL_WIDTH, y, meaning.text, _LEGEND_FONT) + _GRAPH_GAP
+        if x > 0:
+            y += _LEGEND_FONT.line_height + 2
+        notation = describe_notation(self._layout.cell_texts)
+        return self._sketch.add_paragraph(0, y, self._width, notation, _LEGEND_FONT)
+
+    def _add_legend_symbol(self, meaning: ArrowMeaning, x: float, y: float) -> None:
+        color = _KIND_COLORS[meaning.kind]
+        line = [(x, y), (x + _SYMBOL_WIDTH - 6, y)]
+        if meaning.is_premise:
+            for offset in (0, 7, 14):
+                self._sketch.add_line([(x + offset, y), (x + offset + 4, y)], color, 0.9)
+        elif meaning.kind == CONFLICT:
+            self._sketch.add_line(line, color, _LINE_WIDTH)
+        else:
+            self._sketch.add_arrow(line, color, _LINE_WIDTH)
 
     def draw(self, figure: Figure, left: float, top: float) -> None:
         """Draw the panel, with its top left corner at the given point of `figure`."""
         layout = self._layout
-        text_axes = add_point_axes(figure, left, top, self._width, self.height)
-        for x, y, text, style in self._texts:
-            text_axes.text(x, y, text, size=_SENTENCE_FONT_SIZE, **style)
+        self._sketch.draw(add_point_axes(figure, left, top, self._width, self.height))
         width = layout.width * self._scale
         axes = add_point_axes(figure, left, top, width, layout.height * self._scale)
         axes.set_xlim(layout.left, layout.left + layout.width)
@@ -89,7 +117,6 @@ class TransactionGraphPanel:
             self._draw_row(axes, row)
         for arrow in layout.arrows:
             self._draw_arrow(axes, arrow)
-        _draw_rectangles(axes, [arrow.label for arrow in layout.arrows], "white", zorder=2.5)
 
     def _draw_row(self, axes: Axes, row: TransactionRow) -> None:
         _draw_rectangles(axes, [row.frame], _FRAME_COLOR, GRID_COLOR)
@@ -110,9 +137,11 @@ class TransactionGraphPanel:
         if arrow.statement.is_premise:
             axes.plot(xs, ys, color=color, lw=0.9, dashes=(4, 3))
         else:
-            axes.plot(xs, ys, color=color, lw=1.4, solid_capstyle="butt")
+            axes.plot(xs, ys, color=color, lw=_LINE_WIDTH, solid_capstyle="butt")
         if arrow.head:
             axes.fill(*zip(*arrow.head, strict=True), color=color, lw=0, zorder=2.6)
+        if arrow.leader:
+            axes.plot(*zip(*arrow.leader, strict=True), color=color, lw=0.6, dashes=(1, 3))
         self._draw_text(axes, arrow.label, color, "bold")
 
     def _draw_text(self, axes: Axes, box: LayoutBox, color: str, weight: str) -> None:
@@ -129,12 +158,10 @@ class TransactionGraphPanel:
 
 
 def _draw_rectangles(
-    axes: Axes, boxes: Sequence[LayoutBox], fill: str, border: str = "none", zorder: float = 1
+    axes: Axes, boxes: Sequence[LayoutBox], fill: str, border: str = "none"
 ) -> None:
     from matplotlib.patches import Rectangle
 
     for box in boxes:
         corner = (box.x, box.y)
-        axes.add_artist(
-            Rectangle(corner, box.width, box.height, fc=fill, ec=border, lw=0.7, zorder=zorder)
-        )
+        axes.add_artist(Rectangle(corner, box.width, box.height, fc=fill, ec=border, lw=0.7))

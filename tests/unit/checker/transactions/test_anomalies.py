@@ -411,7 +411,7 @@ def test_lost_update_marks_transaction_that_missed_the_write() -> None:
     history = CASES["lost update that a later read shows"][2]
     anomaly = check_history(history).anomalies[0]
     assert history.ops[anomaly.violating_op].process == 1
-    assert anomaly.headline.startswith("lost update: ")
+    assert anomaly.headline.endswith(" (lost update)")
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,6 @@ from tests.support.oracles.proof_citations import CitationVerifier
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
-from tests.unit.checker.transactions.test_registers import check_sessions
-from weaklink.checker.transactions import proof_statements
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import History
@@ -76,12 +74,3 @@ def test_oracle_rejects_an_edge_from_another_micro_op(case: str) -> None:
     moved = replace(first, source=replace(first.source, position=1 - first.source.position))
     with pytest.raises(AssertionError):
         CitationVerifier(history, replace(anomaly, proof=(moved, *rest))).verify()
-
-
-def test_omitted_premises_are_noted(monkeypatch: pytest.MonkeyPatch) -> None:
-    sessions = ("wx1 | wx2", "rz_ | rz_ | rx1")
-    complete = check_sessions(*sessions).anomalies[0]
-    monkeypatch.setattr(proof_statements, "MAX_PREMISES", 0)
-    limited = check_sessions(*sessions).anomalies[0]
-    assert (len(complete.proof), len(complete.notes)) == (3, 0)
-    assert (len(limited.proof), len(limited.notes)) == (2, 1)

@@ -106,8 +106,8 @@ def test_cycle_is_reported_with_message_and_edges() -> None:
     result = check_sessions(*WRITE_SKEW)
     assert result.message == (
         "G2-item (write skew), so not serializable: "
-        'T1 read "y" as null before T2 overwrote it with 1; '
-        'T2 read "x" as null before T1 overwrote it with 1 '
+        'T1 read "y" as null, without seeing T2\'s write of 1; '
+        'T2 read "x" as null, without seeing T1\'s write of 1 '
         "(T1 is process 0 at 1 ms, T2 is process 1 at 2 ms)"
     )
     (anomaly,) = result.anomalies
@@ -130,11 +130,11 @@ def test_cycle_is_reported_with_message_and_edges() -> None:
         ),
         (("wx1 rx_",), 'read "x" as null, though it had itself written 1 earlier'),
         (("wx1", "rx_ rx1"), 'read "x" as 1, but another of its reads returned null'),
-        (("info wx1", "rx1 | rx_"), "T2 ran before T3 in the same process"),
+        (("info wx1", "rx1 | rx_"), "the same client ran T2 before T3"),
         (("wx1", "ry_ | rx_"), "T1 had returned 2 ms before T2 was called"),
         (
             ("wx1 | wx2", "rz_ | rz_ | rx1"),
-            'before T2 was called; T2 read "x" as 1, which T3 wrote, before T1 overwrote it with 2',
+            'before T2 was called; T2 read "x" as 1, which T3 wrote, without seeing T1',
         ),
     ],
 )

@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from tests.support.browser import Browser
 from tests.support.builders.transactions import txn_history
+from tests.support.figure_geometry import find_layout_flaws, list_texts, record_figures
+from tests.support.generators.transaction_anomalies import generate_invalid_histories
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
@@ -19,6 +21,7 @@ from tests.unit.checker.transactions.test_proof_statements import generate_anoma
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.ascii_timeline import format_timeline
+from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.html.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.anomaly import plot_anomaly
 from weaklink.harness.report.plots.swimlanes import index_calls
@@ -63,7 +66,8 @@ def assert_legible(anomaly: Anomaly, calls: dict[int, Call]) -> None:
     for op, row in rows.items():
         assert len(row.cells) == len(calls[op].invoke.value)
         texts += [row.name, row.caption, *(cell.box for cell in row.cells)]
-    boxes = [*texts, *(arrow.label for arrow in layout.arrows)]
+    labels = [arrow.label for arrow in layout.arrows]
+    boxes = texts + labels
     assert not any(overlap(a, b) for a, b in combinations(boxes, 2))
     for arrow in layout.arrows:
         statement = arrow.statement
@@ -75,7 +79,7 @@ def assert_legible(anomaly: Anomaly, calls: dict[int, Call]) -> None:
             assert y in (box.y, box.bottom)
         for (x0, y0), (x1, y1) in pairwise(arrow.points):
             segment = LayoutBox(min(x0, x1), min(y0, y1), abs(x1 - x0), abs(y1 - y0))
-            assert not any(overlap(segment, text) for text in texts)
+            assert not any(overlap(segment, text) for text in texts + labels)
             boxes.append(segment)
     for box in boxes:
         assert layout.left <= box.x <= box.right <= layout.left + layout.width
@@ -87,6 +91,33 @@ def test_generated_proofs_are_legible(seeds: Seeds) -> None:
     for seed in seeds(10):
         for history, anomaly in generate_anomalies(seed):
             assert_legible(anomaly, index_calls(history))
+
+
+def assert_figure_has_no_flaws(anomaly: Anomaly, history: History, path: Path) -> None:
+    with record_figures() as figures:
+        plot_anomaly(path, anomaly, index_calls(history), (), title=anomaly.headline, png=False)
+    assert find_layout_flaws(figures[0]) == []
+    texts = list_texts(figures[0])
+    for kind in {statement.kind for statement in anomaly.proof} & set(EDGE_KINDS):
+        assert EDGE_KINDS[kind].title in texts
+    assert any(text.startswith("No cycle") for text in texts) == (not anomaly.edges)
+
+
+@pytest.mark.slow
+def test_generated_figures_have_no_flaws_and_a_legend(seeds: Seeds, tmp_path: Path) -> None:
+    for seed in seeds(4):
+        for history, anomalies in generate_invalid_histories(seed):
+            for anomaly in anomalies:
+                assert_figure_has_no_flaws(anomaly, history, tmp_path / "plot.svg")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("length", "padding", "key"), [(12, 0, "k"), (3, 12, "k" * 60)])
+def test_figures_of_large_proofs_have_no_flaws(
+    length: int, padding: int, key: str, tmp_path: Path
+) -> None:
+    history = build_ring(length, padding, key)
+    assert_figure_has_no_flaws(explain(history)[0], history, tmp_path / "plot.svg")
 
 
 @pytest.mark.parametrize(("length", "padding"), [(30, 0), (3, 12)])
@@ -106,9 +137,9 @@ def test_abbreviated_lists_keep_the_elements_that_differ() -> None:
     anomaly, calls = explain(history)
     cells = [row.cells[0] for row in lay_out_transactions(anomaly, calls).rows]
     for cell, element in zip(cells, (110, 111), strict=True):
-        shown = f"[..., {element}, ..., 127, 128, 129]"
-        assert (cell.box.text, cell.is_cited, len(cell.marks)) == (f"r x {shown}", True, 1)
-        assert shown in anomaly.description
+        shown = f"r x [..., 109, {element}, ..., 127, 128, 129]"
+        assert (cell.box.text, cell.is_cited, len(cell.marks)) == (shown, True, 1)
+        assert f"[..., {element}, ..., 127, 128, 129]" in anomaly.description
 
 
 @pytest.mark.slow
@@ -121,7 +152,7 @@ def test_plot_and_terminal_show_the_names_and_the_cited_micro_ops(tmp_path: Path
     assert "append k0 1" in plotted
     assert "T1: ..., append k0 1, ..., r k1 [1], ... ok" in printed
     for statement in anomaly.proof:
-        assert f"{statement.text}." in plotted
+        assert statement.text in " ".join(plotted)
         assert statement.text in printed
 
 
