@@ -658,7 +658,7 @@ def _summarize_levels(
     if any(verdicts[level] != Verdict.VALID for level in requested):
         statement = _state_violated_levels(verdicts, requested, strongest)
     elif is_plain:
-        statement = " and ".join(level.name for level in requested)
+        statement = formatting.join_with_conjunction([level.name for level in requested], "and")
         if verdicts[STRICT_SERIALIZABLE] == Verdict.INVALID:
             statement += ", but not linearizable"
     else:

@@ -63,7 +63,7 @@ class TransactionTable(Struct, frozen=True):
         history: The source history.
         invoke_index: By transaction, the index of its invocation in `history.ops`.
         completion_index: By transaction, the index of its completion, or -1.
-        process: By transaction, its process.
+        process: By transaction, its process or, for plain operations, a number for its session.
         outcome: By transaction, an index into OP_TYPES.
         call: By transaction, the rank of its call.
         ret: By transaction, the rank of its return, or FOREVER if it is indeterminate. Transaction
@@ -186,7 +186,7 @@ def parse_transactions(history: History) -> TransactionTable:
         )
     txn, _, is_write, *_ = micro_op_columns
     is_read = is_ok[txn] & ~is_write
-    return TransactionTable(
+    table = TransactionTable(
         history,
         invokes,
         completions,
@@ -198,6 +198,11 @@ def parse_transactions(history: History) -> TransactionTable:
         is_read,
         *micro_op_columns,
     )
+    if not table.is_plain:
+        return table
+    # A client whose session has expired, as in ZooKeeper, continues in a new one.
+    sessions = [(call.invoke.process, call.last_op.session) for call in history.calls]
+    return replace(table, process=_intern_values(sessions))
 
 
 def split_by_key(txns: TransactionTable) -> TransactionTable:

@@ -1,7 +1,8 @@
 """Decide the session guarantees and PRAM, for a history of single reads and writes.
 
-A *session* is one process. An indeterminate write follows the earlier operations of its session,
-but precedes none, because it may take effect at any later time.
+A *session* is the operations of one process that record the same `session`, or none. An
+indeterminate write follows the earlier operations of its session, but precedes none, because it may
+take effect at any later time.
 
 The session guarantees are from Terry et al., "Session Guarantees for Weakly Consistent Replicated
 Data" (PDIS 1994). One holds if each key's versions have an order in which:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders.histories import history_from_rows
 from tests.support.oracles.session_guarantees import (
@@ -22,6 +23,7 @@ from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_registers import ExpiredBudget, check_sessions
 from weaklink import TransactionChecker
 from weaklink.harness.cli.main import main
+from weaklink.harness.history.history import History
 
 RYW, MR, MW, WFR = GUARANTEES
 STRONGER = {"causal", "sequential"}
@@ -120,6 +122,15 @@ def test_write_counts_with_its_argument_even_without_a_key() -> None:
         (3, 0, "ok", "read", 1),
     )
     assert check_history(history, level=RYW).verdict == "valid"
+
+
+@pytest.mark.parametrize("level", [RYW, "PRAM", "causal"])
+def test_guarantees_end_with_the_recorded_session(level: str) -> None:
+    *earlier, read = to_history(parse_sessions("wx1 rx_")).ops
+    earlier = [replace(op, session="a") for op in earlier]
+    for session, verdict in (("a", "invalid"), ("b", "valid")):
+        history = History([*earlier, replace(read, session=session)])
+        assert check_history(history, level=level).verdict == verdict
 
 
 def test_session_guarantees_give_no_verdict_on_larger_transactions() -> None:
