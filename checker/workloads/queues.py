@@ -213,8 +213,11 @@ def _explain_lost_value(
     message = f"{value}, which {format_process(enqueue)} had enqueued, was never dequeued"
     message += total_suffix(lost.total(), "such values")
     edges: Sequence[DependencyEdge] = ()
+    notes = []
     if enqueue.end_time < empty_read.invoke.time and _is_never_removed(enqueue, calls):
         edges = make_missed_element_cycle(enqueue, empty_read, value, "No client dequeued it")
+    else:
+        notes.append("The other dequeues are too few to have removed all missing values.")
     headline = f"{lost.total():,} of {len(acked):,} acknowledged values were never dequeued"
     return Violation(
         ConsistencyRule(FindingCode.ELEMENT_LOST, "lost value", headline),
@@ -222,6 +225,7 @@ def _explain_lost_value(
         empty_read,
         (enqueue,),
         edges,
+        notes=notes,
         lost_write=enqueue,
     )
 

@@ -38,7 +38,6 @@ EDGE_KINDS = {
     "wr": EdgeKind("the next one saw its effect", "reads-from", _BLUE),
     "ww": EdgeKind("the next one overwrote it", "version order", _BLACK),
     "rw": EdgeKind("did not see the next one's effect", "anti-dependency", RED),
-    "older": EdgeKind("its result is older than the next one's", "version order", _PURPLE),
     "fifo": EdgeKind("its element left the queue first", "FIFO order", _PURPLE),
     "zxid": EdgeKind("comes first in the servers' log", "zxid order", _BLACK),
     "revision": EdgeKind("comes first in the servers' log", "revision order", _BLACK),

@@ -29,7 +29,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from enum import Enum
-from heapq import nlargest
+from itertools import islice
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -187,21 +188,24 @@ class SourceIndex:
     def __init__(self, cells: CellView) -> None:
         self.cells = cells
         self._writers: dict[Hashable, dict[Hashable, list[Operation]]] = defaultdict(dict)
+        self._sorted: dict[Hashable, list[Operation]] = {}
         for op in cells.ops:
             for write in cells.list_writes(op):
                 self._writers[write.cell].setdefault(write.value, []).append(op)
 
-    def find(self, observation: CellObservation) -> list[Operation]:
-        """Return all of them, whenever they ran, except the observer itself."""
-        found = {}
-        for cell in (observation.cell, ANY_CELL):
-            by_value = self._writers[cell]
-            values = by_value if observation.is_negated else [observation.value]
-            for value in filter(observation.accepts, values):
-                for op in by_value.get(value, ()):
-                    found[op.op_id] = op
-        found.pop(observation.op.op_id, None)
-        return list(found.values())
+    def find(self, observation: CellObservation) -> Iterator[Operation]:
+        """Yield all of them except the observer, whenever they ran, the last to return first."""
+        wanted = observation.cell, observation.value, observation.is_negated
+        if wanted not in self._sorted:
+            found = {}
+            for cell in (observation.cell, ANY_CELL):
+                by_value = self._writers[cell]
+                values = by_value if observation.is_negated else [observation.value]
+                for value in filter(observation.accepts, values):
+                    found.update({op.op_id: op for op in by_value.get(value, ())})
+            order = attrgetter("ret", "call")
+            self._sorted[wanted] = sorted(found.values(), key=order, reverse=True)
+        return (op for op in self._sorted[wanted] if op.op_id != observation.op.op_id)
 
     def accepts_initial(self, observation: CellObservation) -> bool:
         """Return whether the initial state can be the source."""
@@ -283,15 +287,14 @@ def _collect_facts(index: SourceIndex) -> dict[int, _OperationFacts]:
 
 
 def _find_sources(index: SourceIndex, observation: CellObservation) -> _SourcedObservation:
-    writers = index.find(observation)
-    in_time = (op for op in writers if op.call < observation.op.ret)
-    latest = nlargest(SOURCES_PER_OBSERVATION + 1, in_time, key=lambda op: (op.ret, op.call))
+    in_time = (op for op in index.find(observation) if op.call < observation.op.ret)
+    latest = list(islice(in_time, SOURCES_PER_OBSERVATION + 1))
     accepts_initial = index.accepts_initial(observation)
     others_end = -1 if accepts_initial else None
     if len(latest) > SOURCES_PER_OBSERVATION:
         others_end = latest.pop().ret
-    if writers and not latest and not accepts_initial:  # The value came from the future.
-        latest = [min(writers, key=lambda op: op.call)]
+    if not latest and not accepts_initial:  # The value came from the future, if from anywhere.
+        latest = sorted(index.find(observation), key=lambda op: op.call)[:1]
     return _SourcedObservation(observation, latest, others_end, accepts_initial)
 
 
@@ -501,24 +504,29 @@ class _OrderInference:
                 other = sourced.observation
                 if other.cell != observation.cell or not _contradicts(other, observation):
                     continue
-                possible = [
-                    source
-                    for source in sourced.sources
-                    if not self._exclude_source(source, sourced)
-                ]
-                suppliers = [source for source in possible if source.op_id in self._facts]
-                if sourced.accepts_initial and not (possible and self._may_be_overwritten(other)):
+                if self._looks_initial(sourced):
                     yield CellConflict(entry.op, other)
-                elif suppliers:
-                    yield CellConflict(entry.op, other, suppliers[0])
+                elif supplier := self._find_supplier(sourced):
+                    yield CellConflict(entry.op, other, supplier)
 
-    def _may_be_overwritten(self, observation: CellObservation, ignored_id: int = -1) -> bool:
-        """Return whether a write may have replaced a cell's initial value before an observation."""
-        ignored_ids = (observation.op.op_id, ignored_id)
-        return any(
-            writer.call < observation.op.ret and writer.op_id not in ignored_ids
-            for writer in self._writers[observation.cell]
+    def _find_supplier(self, sourced: _SourcedObservation) -> Operation | None:
+        """Return a possible source, without which an observation would look wrong by itself."""
+        for source in sourced.sources:
+            if source.op_id in self._facts and not self._exclude_source(source, sourced):
+                return source
+        return None
+
+    def _looks_initial(self, sourced: _SourcedObservation, ignored_id: int = -1) -> bool:
+        """Return whether a picture needs no source for an observation of the initial value.
+
+        It needs one if the history has one, and another write may have come before the observer.
+        """
+        observer = sourced.observation.op
+        may_be_overwritten = any(
+            writer.call < observer.ret and writer.op_id not in (observer.op_id, ignored_id)
+            for writer in self._writers[sourced.observation.cell]
         )
+        return sourced.accepts_initial and not (sourced.sources and may_be_overwritten)
 
     def _order_source(self, source: Operation, later: Operation) -> OrderChain | None:
         """Return why a source precedes an operation. If real time says so, it need not be shown."""
@@ -568,11 +576,7 @@ class _OrderInference:
                 return None
             if premise.steps:
                 premises.append(premise)
-        # Show where the value came from, unless it looks like the initial one.
-        is_initial = sourced.accepts_initial and not (
-            sourced.sources and self._may_be_overwritten(sourced.observation, conflict.op.op_id)
-        )
-        if not shown and not is_initial:
+        if not shown and not self._looks_initial(sourced, conflict.op.op_id):
             if not earlier:
                 return None
             shown.append(earlier[0])

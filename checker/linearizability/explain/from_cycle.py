@@ -22,8 +22,9 @@ from weaklink.checker.linearizability.explain.messages.arrows import ArrowWriter
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.story import is_valid_without
-from weaklink.checker.models.base import OBSERVER
+from weaklink.checker.models.base import OBSERVER, Model
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import REMOVAL_OPS
 
 NEIGHBOR_COUNT = 5  # Of the operations before the violation, and of those that overlap it.
 
@@ -71,8 +72,7 @@ def explain_by_inference(
         explanation = origin
     else:
         explanation = _describe_cycle(context, cycle)
-    is_nested = any(step.explained_count > 1 for step in cycle.steps)
-    if is_nested and not _is_every_result_needed(context, cycle, explanation.culprit):
+    if _hides_plainer_contradiction(context.model, cycle, explanation.culprit or context.culprit):
         return None
     return replace(
         explanation,
@@ -81,17 +81,14 @@ def explain_by_inference(
     )
 
 
-def _is_every_result_needed(
-    context: HeadlineContext, cycle: ProofCycle, culprit: Operation | None
-) -> bool:
-    """Return whether a cycle's operations are valid without the marked one, or without any read.
-
-    If not, they contain a plainer contradiction, and a long argument would only confuse.
-    """
-    model = context.model
-    reads = (op for op in cycle.ops if model.kind(op.f, op.value, op.result) == OBSERVER)
-    needed = (culprit or context.culprit, *reads)
-    return all(is_valid_without(model, cycle.ops, op) for op in needed)
+def _hides_plainer_contradiction(model: Model, cycle: ProofCycle, marked: Operation) -> bool:
+    """Return whether fewer of a cycle's operations are invalid, by cases or by counting."""
+    if is_valid_without(model, cycle.ops, marked):
+        reads = (op for op in cycle.ops if model.kind(op.f, op.value, op.result) == OBSERVER)
+        return not all(is_valid_without(model, cycle.ops, read) for read in reads)
+    # Usually, the write behind some result is merely omitted. That confuses only a long argument.
+    is_nested = any(step.explained_count > 1 for step in cycle.steps)
+    return is_nested or any(op.f in REMOVAL_OPS and not op.is_certain for op in cycle.ops)
 
 
 def _list_suspects(

@@ -133,7 +133,7 @@ class ArrowWriter:
     def _describe_sources(self, observation: CellObservation, sources: Sequence[Operation]) -> str:
         noun = observation.source_noun
         names = self._list_names(sources, "or")
-        if len(sources) == 1 == len(self._index.find(observation)):
+        if len(sources) == 1 == len(list(self._index.find(observation))):
             return f"{names} is the only {noun}"
         return f"the last {noun} that it can have seen is {names}"
 

@@ -39,7 +39,7 @@ def explain_origin(context: HeadlineContext, index: SourceIndex) -> ViolationExp
     for observation in index.cells.list_observations(context.culprit):
         if observation.is_negated or index.accepts_initial(observation):
             continue
-        writes = index.find(observation)
+        writes = list(index.find(observation))
         if all(write.call > context.culprit.ret for write in writes):
             value = observation.value if is_register else observation.cell
             verb = "written" if is_register else "added"
@@ -77,7 +77,7 @@ def _explain_missing_write(context: HeadlineContext, value: Any, verb: str) -> V
         return replace(
             explanation,
             origin_id=origin_id,
-            headline=f"{_describe_result(context, value)}, {fact}",
+            headline=f"{_describe_result(context, value)}, {fact} (value from another key)",
             sentence=f"{result_text}, {fact}, by {write.actor}",
         )
     explanation = replace(explanation, origin_id=failed_id)

@@ -122,8 +122,9 @@ def _describe_surplus(violation: CollectionViolation, culprit: Operation) -> str
     """Say that the takes without a response do not explain why `culprit` missed some values."""
     takes = violation.indeterminate_takes
     puts = (op for op in violation.ops if op.f not in formatting.REMOVAL_OPS)
-    values = [formatting.format_value(op.value) for op in puts if op.value != culprit.result]
-    listing = formatting.join_with_conjunction(values, "and")
+    earlier = (op for op in puts if op.call < culprit.ret and op.value != culprit.result)
+    values = [formatting.format_value(op.value) for op in earlier]
+    listing = formatting.join_with_conjunction(values or ["other values"], "and")
     return (
         f"{listing} had to be removed first, which {formatting.pluralize(len(takes), takes[0].f)} "
         "without a response cannot explain"

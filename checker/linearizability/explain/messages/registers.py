@@ -207,6 +207,7 @@ def describe_opposite_orders(
         explanation,
         headline="readers saw two writes in opposite orders",
         sentence=f"{clauses[0]}, but {clauses[1]}",
+        newer_op=None,  # Neither value is the newer one.
     )
 
 

@@ -24,6 +24,8 @@ from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.cells import select_cell_view
 from weaklink.checker.linearizability.explain.cycle import SourceIndex, find_cycle
 from weaklink.checker.linearizability.initial_state import initial_value_hints
+from weaklink.checker.workloads.queues import TotalQueueChecker, UnorderedQueueChecker
+from weaklink.checker.workloads.sets import SetChecker, SetFullChecker
 from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
 from weaklink.harness.history.history import History
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
@@ -216,7 +218,9 @@ def test_value_from_another_key_is_shown_with_its_write(repeated: list[int]) -> 
     )
     anomaly = find_anomaly(history, "register")
     assert anomaly is not None
-    assert anomaly.headline == "a read returned 591, which was written only to key 6"
+    assert anomaly.headline == (
+        "a read returned 591, which was written only to key 6 (value from another key)"
+    )
     assert [history.ops[index].key for index in anomaly.counterexample] == [6, 1]
     assert not anomaly.edges
     assert initial_value_hints(history, "register", [anomaly], UnlimitedBudget()) == []
@@ -249,7 +253,7 @@ def test_value_from_a_later_a_failed_or_a_misplaced_write_is_shown_with_it(
     failed = explain(model, keyed_op(0, 1, 1, put, 9, 9, "fail"), seen)
     assert "failed" in failed.headline and f"only the failed {put}" in failed.description
     misplaced = explain(model, ok_op(0, 1, 1, put, 9, key="z"), seen)
-    assert misplaced.headline.endswith(f'which was {verb} only to key "z"')
+    assert f'which was {verb} only to key "z"' in misplaced.headline
     for anomaly in (failed, misplaced):
         assert (anomaly.counterexample, anomaly.edges) == ((0, 2), ())
 
@@ -290,3 +294,30 @@ def test_holder_of_a_reentrant_lock_is_shown_with_its_holds() -> None:
         "another client acquired the lock 2 times, and released it at most 1 time"
     )
     assert (anomaly.counterexample, anomaly.edges) == ((4, 6, 8, 10), ())
+
+
+@pytest.mark.parametrize(
+    ("checker", "model", "steps"),
+    [
+        (SetChecker(), "set", [("add", 1, None), ("read", None, ())]),
+        (SetFullChecker(), "set", [("add", 1, None), ("read", None, (1,)), ("read", None, ())]),
+        (TotalQueueChecker(), "fifo-queue", [("enqueue", 1, None), ("dequeue", None, None)]),
+        (UnorderedQueueChecker(), "fifo-queue", [("dequeue", None, 1), ("enqueue", 1, None)]),
+    ],
+)
+def test_cycles_of_workload_checkers_are_proofs(checker: Any, model: str, steps: list[Any]) -> None:
+    ops = [DrawnOp(i, 2 * i, 2 * i + 1, *step) for i, step in enumerate(steps)]
+    history, by_index = to_history(ops)
+    (anomaly,) = checker.check(history, UnlimitedBudget()).anomalies
+    drawn = [by_index[index] for index in anomaly.counterexample]
+    assert find_flaw(SPECIFICATIONS[model], drawn, anomaly.edges) is None
+
+
+def test_lost_value_has_no_cycle_if_an_unanswered_dequeue_may_have_taken_it() -> None:
+    enqueues = [keyed_op(value, value + 0.5, 0, "enqueue", value, value) for value in (1, 2)]
+    history = build_history(
+        *enqueues, pending_op(3, 1, "dequeue", None, key=1), keyed_op(4, 5, 0, "drain", None, [])
+    )
+    (anomaly,) = TotalQueueChecker().check(history, UnlimitedBudget()).anomalies
+    assert not anomaly.edges
+    assert anomaly.notes == ("The other dequeues are too few to have removed all missing values.",)
