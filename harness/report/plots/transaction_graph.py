@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.contracts.checker import CONFLICT, Anomaly
 from weaklink.harness.history.history import Call
@@ -40,7 +40,7 @@ _SYMBOL_WIDTH = 24.0  # Of a sentence's number, and of an arrow in the legend.
 _MIN_TEXT_WIDTH = 330.0  # With less space next to the graph, the sentences go below it.
 _LINE_WIDTH = 1.4
 _FRAME_COLOR = "#F5F6F8"
-_MARK_COLOR = "#E3B34170"
+_MARK_COLOR = "#E3B341"
 _KIND_COLORS = {name: kind.color for name, kind in EDGE_KINDS.items()}
 _KIND_COLORS |= {CONFLICT: RED, "": TEXT_COLOR}
 
@@ -113,22 +113,25 @@ class TransactionGraphPanel:
         axes = add_point_axes(figure, left, top, width, layout.height * self._scale)
         axes.set_xlim(layout.left, layout.left + layout.width)
         axes.set_ylim(layout.height, 0)
+        cells = [cell for row in layout.rows for cell in row.cells]
+        cited = [cell.box for cell in cells if cell.is_cited]
+        marks = [mark for cell in cells for mark in cell.marks]
+        backgrounds = [row.frame for row in layout.rows] + [cell.box for cell in cells]
+        _draw_rectangles(axes, backgrounds, fc=_FRAME_COLOR, ec=GRID_COLOR)
+        _draw_rectangles(axes, cited, fc="white", ec=TEXT_COLOR)
+        _draw_rectangles(axes, marks, fc=_MARK_COLOR, ec="none", alpha=0.45)
         for row in layout.rows:
-            self._draw_row(axes, row)
+            self._draw_row_texts(axes, row)
         for arrow in layout.arrows:
             self._draw_arrow(axes, arrow)
 
-    def _draw_row(self, axes: Axes, row: TransactionRow) -> None:
-        _draw_rectangles(axes, [row.frame], _FRAME_COLOR, GRID_COLOR)
+    def _draw_row_texts(self, axes: Axes, row: TransactionRow) -> None:
         self._draw_text(axes, row.name, TEXT_COLOR, "bold")
         self._draw_text(axes, row.caption, MUTED_COLOR, "normal")
         for cell in row.cells:
             if cell.is_cited:
-                _draw_rectangles(axes, [cell.box], "white", TEXT_COLOR)
-                _draw_rectangles(axes, cell.marks, _MARK_COLOR)
                 self._draw_text(axes, cell.box, TEXT_COLOR, "bold")
             else:
-                _draw_rectangles(axes, [cell.box], "none", GRID_COLOR)
                 self._draw_text(axes, cell.box, MUTED_COLOR, "normal")
 
     def _draw_arrow(self, axes: Axes, arrow: ProofArrow) -> None:
@@ -157,11 +160,12 @@ class TransactionGraphPanel:
         )
 
 
-def _draw_rectangles(
-    axes: Axes, boxes: Sequence[LayoutBox], fill: str, border: str = "none"
-) -> None:
-    from matplotlib.patches import Rectangle
+def _draw_rectangles(axes: Axes, boxes: Sequence[LayoutBox], **style: Any) -> None:
+    from matplotlib.collections import PolyCollection
 
-    for box in boxes:
-        corner = (box.x, box.y)
-        axes.add_artist(Rectangle(corner, box.width, box.height, fc=fill, ec=border, lw=0.7))
+    corners = [
+        [(box.x, box.y), (box.right, box.y), (box.right, box.bottom), (box.x, box.bottom)]
+        for box in boxes
+    ]
+    if corners:
+        axes.add_collection(PolyCollection(corners, lw=0.7, zorder=1, **style), autolim=False)

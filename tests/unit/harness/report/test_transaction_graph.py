@@ -20,6 +20,7 @@ from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_proof_statements import generate_anomalies
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.micro_op_text import list_micro_ops
 from weaklink.harness.report.ascii_timeline import format_timeline
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.html.transaction_graph import render_transaction_graph
@@ -64,7 +65,7 @@ def assert_legible(anomaly: Anomaly, calls: dict[int, Call]) -> None:
     assert len(layout.arrows) == len([statement for statement in anomaly.proof if statement.kind])
     texts = []
     for op, row in rows.items():
-        assert len(row.cells) == len(calls[op].invoke.value)
+        assert len(row.cells) == len(list_micro_ops(calls[op]))
         texts += [row.name, row.caption, *(cell.box for cell in row.cells)]
     labels = [arrow.label for arrow in layout.arrows]
     boxes = texts + labels
