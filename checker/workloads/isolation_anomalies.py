@@ -244,7 +244,8 @@ def _explain_fork(
             f"{second_name} did not find key {label_a}, so it came before {write_a_name} wrote it.",
         ),
     )
-    return Violation(rule, message, second.call, (write_a, first.call, write_b), edges)
+    notes = ('"w 0 1" wrote 1 to key 0. "r 0 1" read 1 from key 0, and "r 0" found no value.',)
+    return Violation(rule, message, second.call, (write_a, first.call, write_b), edges, notes=notes)
 
 
 # Causal reverse: a read sees a write, but misses one that completed before that write began.

@@ -123,6 +123,7 @@ class LogReplayChecker:
         # For each path, the zxid of the last rejected multi that named it.
         self._rejected_multi_by_path: dict[str, int] = {}
         self._has_adopted_path = False  # Whether the replay has followed a wrong sequence number.
+        self._first_creations: dict[str | None, int] = {}  # The zxid, by the path in the reply.
         self._uncommitted: set[int] = set()  # Uncommitted zxids that are already reported.
         self._last_by_session = {
             req.session: req for req in index.requests if req.session is not None
@@ -202,7 +203,9 @@ class LogReplayChecker:
             req, reply_diff.diff_update(req, entry.type, entry.value, outcome)
         )
         if req.f == entry.type == "create" and req.is_ok and outcome.code is None:
-            self._adopt_created_path(entry, created_path(req.result), expected=outcome.result[0])
+            path = created_path(req.result)
+            self._first_creations.setdefault(path, entry.position)
+            self._adopt_created_path(entry, path, expected=outcome.result[0])
 
     def _adopt_created_path(self, entry: CommittedEntry, actual: str | None, expected: str) -> None:
         """Move a new znode to the path in the reply, so that later requests can find it there."""
@@ -311,8 +314,10 @@ class LogReplayChecker:
             rule = SEQUENCE_NUMBER_WRONG
             causes = []
             created = created_path(req.result)
-            if created in touched and (created_at := touched[created][0]) < position:
+            if created in touched and (changed_at := touched[created][0]) < position:
                 rule = SEQUENCE_NUMBER_REUSED
+                # The last change may be the znode's deletion.
+                created_at = min(changed_at, self._first_creations.get(created, changed_at))
                 causes = [created_at]
                 reason = f": {created} had already been created at zxid {format_zxid(created_at)}"
         elif path := self._find_outlived_ephemeral(difference):

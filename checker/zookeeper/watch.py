@@ -275,7 +275,7 @@ class _SessionWatchChecker:
             return None
         proof = self._start_event_proof(event)
         proof.notes += self._log.format_entries(position)
-        actual = " and ".join(map(_event_verb, happened)) or "not touched"
+        actual = " and ".join(map(_event_verb, dict.fromkeys(happened))) or "not touched"
         proof.notes.append(f"At zxid {format_zxid(position)}, {path} was {actual}.")
         if happened:
             detail = f", but the znode was actually {_event_verb(happened[0])}"

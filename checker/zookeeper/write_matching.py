@@ -173,7 +173,7 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
         first, second = _format_conflicting_entries(entry_a, entry_b)
         message = (
             f"at log index {entry_a.index}, {node_a} holds {first}, but {node_b} holds {second}; "
-            f"{len(log.conflicts)} entries differ"
+            f"the logs differ in {formatting.pluralize(len(log.conflicts), 'place')}"
         )
         notes = [
             f"Entry {entry_a.index} of the log of {node_a}: {first}",

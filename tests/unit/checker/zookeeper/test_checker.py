@@ -563,3 +563,19 @@ def test_sequence_numbers_count_either_creates_or_all_child_changes(
         ops.append(Op(-1, 2 * i, 0, "invoke", f, value))
         ops.append(Op(-1, 2 * i + 1, 0, "ok", f, result, position=1 << 32 | i + 1, node="n1"))
     assert check_history(History(ops)).verdict == verdict
+
+
+def test_reused_sequence_number_is_shown_with_its_first_creation_not_its_deletion() -> None:
+    path = "/c/q-0000000000"
+    calls = [
+        ("create", ["/c", None], ["/c", {}]),
+        ("create", ["/c/q-", None, "s"], [path, {}]),
+        ("delete", [path, -1], None),
+        ("create", ["/c/q-", None, "s"], [path, {}]),
+    ]
+    ops = []
+    for i, (f, value, result) in enumerate(calls):
+        ops.append(Op(2 * i, 2 * i, 0, "invoke", f, value))
+        ops.append(Op(2 * i + 1, 2 * i + 1, 0, "ok", f, result, position=1 << 32 | i + 1))
+    (anomaly,) = check_history(History(ops)).anomalies
+    assert sorted(anomaly.counterexample) == [2, 6]
