@@ -18,6 +18,10 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import value_key
 from weaklink.harness.report.plots.swimlanes import describe_observation
 
+# Labels are wrapped, and a proof may depend on any part of a value, so little is left out.
+_MAX_VALUE_WIDTH = 64
+_MAX_STEPS = 6
+
 
 class ProofItem(Struct, frozen=True):
     """An operation or an event to which a proof refers.
@@ -62,7 +66,7 @@ def describe_proof_items(
     items = {}
     for index in indices:
         call = calls[index]
-        text = format_call_label(call)
+        text = format_call_label(call, _MAX_VALUE_WIDTH, _MAX_STEPS)
         if has_several_keys and call.invoke.key is not UNSET:
             text += f" (key {format_unquoted(call.invoke.key)})"
         origin = " · ".join(filter(None, (format_route(call), positions.get(index))))

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import combinations, pairwise
+from itertools import combinations, cycle, pairwise
 from typing import Any
 from unittest import mock
 
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.collections import Collection, LineCollection
-from matplotlib.colors import to_rgba
+from matplotlib.colors import to_hex, to_rgba
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
-from matplotlib.patches import Patch
+from matplotlib.patches import Patch, Polygon
 from matplotlib.path import Path
 from matplotlib.text import Text
 from matplotlib.transforms import Bbox
@@ -26,6 +26,8 @@ from weaklink.harness.report.plots.canvas import use_plot_style
 
 ELLIPSIS = "…"
 _TOLERANCE = 0.5  # In pixels. Things that only touch do not overlap.
+_MAX_SAMPLE_LENGTH = 30.0  # In pixels, like the next. A sample is the short line in a legend.
+_MAX_SAMPLE_GAP = 25.0  # Between a sample and its text, including the arrowhead.
 
 
 @contextmanager
@@ -86,6 +88,37 @@ def find_layout_flaws(figure: Figure) -> list[str]:
         if first_box.overlaps(second_box):
             flaws.append(f"{first.get_text()!r} overlaps {second.get_text()!r}")
     return flaws
+
+
+def read_arrow_legend(figure: Figure) -> dict[str, str]:
+    """Return each text that follows a short horizontal line, with the color of that line."""
+    artists = _list_artists(figure)
+    starts = {
+        tuple(artist.get_transform().transform(artist.get_position())): artist.get_text()
+        for artist in artists
+        if isinstance(artist, Text)
+    }
+    legend = {}
+    for lines in (artist for artist in artists if isinstance(artist, LineCollection)):
+        for path, color in zip(_list_outlines(lines), cycle(lines.get_edgecolor())):
+            extent = path.get_extents()
+            if extent.height < _TOLERANCE and extent.width < _MAX_SAMPLE_LENGTH:
+                for (x, baseline), text in starts.items():
+                    if 0 < x - extent.x1 < _MAX_SAMPLE_GAP and 0 < extent.y0 - baseline < 8:
+                        legend[text] = to_hex(color)
+    return legend
+
+
+def find_legend_flaws(figure: Figure) -> list[str]:
+    """Describe each color of an arrowhead or of a plotted line that the legend lacks."""
+    colors = set()
+    for artist in _list_artists(figure):
+        if isinstance(artist, Line2D):
+            colors.add(to_hex(artist.get_color()))
+        elif isinstance(artist, Polygon) and len(set(map(tuple, artist.get_xy()))) == 3:
+            colors.add(to_hex(artist.get_facecolor()))
+    missing = colors - set(read_arrow_legend(figure).values())
+    return [f"the legend has no arrow of the color {color}" for color in sorted(missing)]
 
 
 def _list_artists(figure: Figure) -> list[Any]:

@@ -61,6 +61,7 @@ from weaklink.harness.report.plots.swimlanes import (
 from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
 from weaklink.harness.report.proof_text import format_violated_level
+from weaklink.harness.store.run_result import capitalize_sentence
 
 WIDTH = 1008.0  # In points; 1400 pixels.
 MAX_OPS_WITHOUT_CYCLE = 26  # A cycle is always drawn with all its operations.
@@ -74,6 +75,7 @@ _MAX_EPOCHS = 3
 _TITLE_FONT = Font(15, weight="bold")
 _DESCRIPTION_FONT = Font(11)
 _HEADING_FONT = Font(11, weight="bold")
+_EXPLANATION_FONT = Font(10)
 _NOTE_FONT = Font(9, MUTED_COLOR)
 _TICK_FONT = Font(8, MUTED_COLOR)
 _OP_FONT = Font(9.5, "black", "bold")
@@ -101,7 +103,7 @@ def plot_anomaly(
     """Plot an anomaly as an SVG file at `path`, and also as a PNG file if `png` is true.
 
     `calls` is keyed by invocation index. `observations` are the events that clients observed, such
-    as watch events. If `timed` is false, times are line numbers in the history.
+    as watch events. If `timed` is false, times are indices in the history.
     """
     sketch = Sketch()
     top = _add_header(sketch, title, anomaly)
@@ -119,9 +121,11 @@ def plot_anomaly(
     for kind in dict.fromkeys(get_edge_kind(edge.kind) for edge in cycle):
         legend.append(_LegendEntry(kind.title, ShapeStyle(kind.color), None))
     bottom = _add_legend(sketch, legend, bottom + 10, right) + 4
-    for note in [*timeline.list_footnotes(), *anomaly.notes]:
-        text = sanitize_line(note)
-        bottom = sketch.add_paragraph(_MARGIN, bottom + 2, right - _MARGIN, text, _NOTE_FONT)
+    # Without a cycle, the notes explain the violation.
+    notes_font = _NOTE_FONT if cycle or anomaly.proof else _EXPLANATION_FONT
+    for notes, font in ((anomaly.notes, notes_font), (timeline.list_footnotes(), _NOTE_FONT)):
+        for note in map(sanitize_line, notes):
+            bottom = sketch.add_paragraph(_MARGIN, bottom + 2, right - _MARGIN, note, font)
     if cycle:
         marked = (anomaly.violating_op, *anomaly.similar_ops)
         corner = (_CYCLE_LEFT, top)
@@ -142,7 +146,9 @@ def _add_header(sketch: Sketch, title: str, anomaly: Anomaly) -> float:
     width = WIDTH - 2 * _MARGIN
     bottom = sketch.add_paragraph(_MARGIN + 13, 17, width - 13, sanitize_line(title), _TITLE_FONT)
     sketch.add_box(Area(_MARGIN, 18, _MARGIN + 5, bottom - 1), ShapeStyle(RED))
-    description = sanitize_line(anomaly.description)
+    # A description may begin with the label of the wrong operation, which is drawn below that.
+    description = anomaly.description.removeprefix(f"{anomaly.violation_label}: ")
+    description = capitalize_sentence(sanitize_line(description))
     if anomaly.proof:  # Its panel has the sentences of the description.
         description = format_violated_level(anomaly)
     return sketch.add_paragraph(_MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT) + 16
@@ -208,13 +214,11 @@ class _AnomalyTimeline:
         self._scale = build_time_scale([self._start, *self._ticks, self._end], _LANES_LEFT, right)
 
         visible = panels.select_overlapping(bands, self._start, self._end)
-        violating_call = calls.get(anomaly.violating_op)
-        violation_time = violating_call.invoke.time if violating_call else self._end
         faults = exclude_epochs(visible)
-        self._faults = _select_nearest(faults, violation_time, _MAX_FAULTS)
+        self._faults = _select_nearest(faults, self._ticks, _MAX_FAULTS)
         self._omitted_fault_count = len(faults) - len(self._faults)
         epochs = [band for band in visible if band.kind == EPOCH_KIND]
-        self._epochs = _select_nearest(epochs, violation_time, _MAX_EPOCHS)
+        self._epochs = _select_nearest(epochs, self._ticks, _MAX_EPOCHS)
 
     def draw(self, sketch: Sketch, top: float) -> float:
         """Add the lanes and the time axis to a sketch, and return where they end."""
@@ -256,7 +260,7 @@ class _AnomalyTimeline:
         return y + 6 + _TICK_FONT.line_height
 
     def _format_time(self, time: Nanos) -> str:
-        return format_precise_time(time) if self._timed else f"line {time}"
+        return format_precise_time(time) if self._timed else f"entry {time}"
 
     def _build_band_interval(self, band: FaultInterval) -> LaneInterval:
         label = band.label
@@ -356,7 +360,7 @@ class _AnomalyTimeline:
             notes.append(
                 f"Only {len(self._calls)} of the {op_count:,} operations involved are drawn."
             )
-        elif anomaly.verified:
+        elif anomaly.verified and (anomaly.start_states or not get_cycle(anomaly)):
             start = describe_start_states(anomaly.start_states)
             notes.append(f"These operations have no valid order{start}.")
         if self._omitted_fault_count:
@@ -371,9 +375,18 @@ def _select_drawn_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
     return select_counterexample_ops(anomaly, calls, MAX_OPS_WITHOUT_CYCLE)
 
 
-def _select_nearest(bands: Sequence[FaultInterval], time: Nanos, count: int) -> list[FaultInterval]:
-    """Return the `count` intervals that are nearest to `time`, in their original order."""
-    nearest = sorted(bands, key=lambda band: max(band.start - time, time - band.end, 0))[:count]
+def _select_nearest(
+    bands: Sequence[FaultInterval], times: Sequence[Nanos], count: int
+) -> list[FaultInterval]:
+    """Return the `count` intervals that are nearest to any of `times`, in their original order.
+
+    The fault that lost a write follows that write, and may be long before the read that shows it.
+    """
+
+    def measure_distance(band: FaultInterval) -> Nanos:
+        return min((max(band.start - time, time - band.end, 0) for time in times), default=0)
+
+    nearest = sorted(bands, key=measure_distance)[:count]
     return [band for band in bands if band in nearest]
 
 

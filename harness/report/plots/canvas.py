@@ -32,7 +32,10 @@ _RC_PARAMS = {
     "text.parse_math": False,  # Values may contain dollar signs.
     "text.usetex": False,  # A matplotlibrc in the working directory must not run LaTeX.
     "text.hinting": "no_hinting",  # Hinting is slow, and departs from `measure_text`.
-    "font.family": ["DejaVu Sans"],
+    # Matplotlib has the first of each list. A browser may lack it, and the second is as wide.
+    "font.family": ["sans-serif"],
+    "font.sans-serif": ["DejaVu Sans", "Verdana"],
+    "font.monospace": ["DejaVu Sans Mono", "Menlo"],
     "font.size": 9.0,
     "text.color": TEXT_COLOR,
     "axes.labelcolor": MUTED_COLOR,

@@ -55,6 +55,7 @@ _ROW_PADDING = 10.0
 _MAX_LINES = 8  # Of a name or a cell.
 _MAX_STRIPS_PER_KIND = 3
 _MAX_ROWS = 16
+_MAX_RECORD_LENGTH = 3  # Short lists of equal length may be records, such as [version, value].
 
 
 class ReplicaElements(NamedTuple):
@@ -170,10 +171,12 @@ def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
 def tabulate_differences(states: Sequence[Any]) -> dict[str, list[tuple[str, bool]]]:
     """Return the keys that differ, each with its text in every state, and whether that deviates.
 
-    A value deviates unless most states have it. Of lists, only the items that differ are shown.
+    A value deviates unless most states have it. Of a long list, only what it lacks is shown.
 
     >>> tabulate_differences([{"a": 1, "b": 2}, {"a": 1, "b": 2}, {"a": 1}])
     {'b': [('2', False), ('2', False), ('absent', True)]}
+    >>> tabulate_differences([{"a": [7, 15]}, {"a": [8, 12]}])
+    {'a': [('[7, 15]', True), ('[8, 12]', True)]}
     """
     flat_states = [flatten_state(state) for state in states]
     rows = {}
@@ -196,6 +199,8 @@ def tabulate_differences(states: Sequence[Any]) -> dict[str, list[tuple[str, boo
 def _format_cell(value: Any, all_values: Sequence[Any]) -> str:
     """Format one replica's value. Long lists look alike, so say what a list lacks."""
     if not all(isinstance(other, list | tuple) for other in all_values):
+        return format_value(value)
+    if all(len(other) == len(value) <= _MAX_RECORD_LENGTH for other in all_values):
         return format_value(value)
     own = set(map(value_key, value))
     known = {value_key(item): item for other in all_values for item in other}

@@ -13,7 +13,13 @@ from matplotlib.patches import Rectangle
 from msgspec.structs import replace
 
 from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
-from tests.support.figure_geometry import find_layout_flaws, list_texts, record_figures
+from tests.support.figure_geometry import (
+    find_layout_flaws,
+    find_legend_flaws,
+    list_texts,
+    read_arrow_legend,
+    record_figures,
+)
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.checker import Anomaly, ClientPeriod, DependencyEdge
@@ -24,6 +30,7 @@ from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.anomaly import NO_CYCLE_NOTE, plot_anomaly
 from weaklink.harness.report.plots.canvas import add_point_axes, create_figure
 from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
+from weaklink.harness.report.plots.sketch import Font, Sketch
 from weaklink.harness.report.plots.swimlanes import index_calls, list_observations
 
 
@@ -163,3 +170,36 @@ def test_awkward_anomalies_have_no_flaws(tmp_path: Path, seeds: Seeds) -> None:
         rng = random.Random(seed)
         figure = draw(tmp_path, *generate_awkward_anomaly(rng), title=generate_text(rng, 30))
         assert find_layout_flaws(figure) == []
+
+
+@pytest.mark.slow
+def test_legend_check_finds_arrows_that_the_legend_lacks() -> None:
+    sketch = Sketch()
+    sketch.add_arrow([(10, 10), (10, 60)], "red", 2)
+    sketch.add_arrow([(30, 10), (30, 60)], "blue", 2)
+    sketch.add_text(36, 30, "a reason, but no legend", Font(9, "blue"))
+    sketch.add_arrow([(10, 86), (28, 86)], "red", 2)
+    sketch.add_text(34, 80, "meaning", Font(9))
+    figure = create_figure(200, 100)
+    axes = add_point_axes(figure, 0, 0, 200, 100)
+    sketch.draw(axes)
+    axes.plot([20, 20], [10, 60], color="lime")
+    assert read_arrow_legend(figure) == {"meaning": "#ff0000"}
+    assert [flaw.split()[-1] for flaw in find_legend_flaws(figure)] == ["#0000ff", "#00ff00"]
+
+
+@pytest.mark.slow
+def test_fault_after_a_lost_write_is_drawn_among_many_later_ones(tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    elements = list(range(100, 110))
+    add = builder.add_op(0, "write", 7, 0, MS)
+    read = builder.add_op(1, "read", elements, 20 * SECOND, 21 * SECOND)
+    for second in range(20):
+        for f, state, offset in (("kill", "installed", 2 * MS), ("start", "healed", 9 * MS)):
+            report = {"fault": "kill", "state": state, "description": f"n{second}"}
+            builder.add_fault(f, second * SECOND + offset, report)
+    history = builder.build_history()
+    anomaly = builder.build_anomaly(history, [add, read], read, [], "lost")
+    texts = list_texts(draw(tmp_path, history, anomaly))
+    assert "kill n0" in texts and "kill n10" not in texts
+    assert f"B: read → {elements}" in texts
