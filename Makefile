@@ -17,7 +17,7 @@ NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard ha
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test test-slow real lint check coverage docs reference bench night claims format constraints clean
+.PHONY: demo test test-slow real lint check coverage docs reference gallery bench night claims format constraints clean
 
 demo: .venv/ready
 	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live --record
@@ -57,6 +57,9 @@ docs: .venv/ready-docs
 reference: .venv/ready-dev
 	$(BIN)/weaklink schema >docs/reference/plan.schema.json
 	$(BIN)/python -m docs.site.write_references
+
+gallery: .venv/ready-dev
+	$(BIN)/python -m scripts.draw_gallery
 
 bench: .venv/ready-dev
 	@for b in $(BENCHMARKS); do echo "== $$b"; $(BIN)/python -m bench.performance.$$b || exit 1; done

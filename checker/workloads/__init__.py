@@ -28,6 +28,7 @@ WORKLOAD_CHECKERS: dict[str, str] = {
 # The other checkers that `weaklink check --model` can apply to a file.
 OTHER_CHECKERS: dict[str, str] = {
     "broadcast": "weaklink.checker.workloads.maelstrom:BroadcastChecker",
+    "answers": "weaklink.checker.workloads.maelstrom:WellFormedResponseChecker",
     "echo": "weaklink.checker.workloads.maelstrom:EchoChecker",
     "g-counter": "weaklink.checker.workloads.maelstrom:FinalSumChecker",
     "g-set": "weaklink.checker.workloads.sets:SetFullChecker",

@@ -58,7 +58,7 @@ class ModelOption(click.Option):
     "bank[:TOTAL], causal, causal-reverse, comments, kafka, long-fork, sequential, "
     "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set. Maelstrom "
     "workloads: broadcast, echo, g-counter, g-set, pn-counter, lin-kv, txn-list-append, "
-    "txn-rw-register. Other checks: lock, lost-writes, revisions, availability, "
+    "txn-rw-register. Other checks: answers, lock, lost-writes, revisions, availability, "
     "convergence, stats, zookeeper-barrier:SIZE, zookeeper-config, zookeeper-counter, "
     "zookeeper-leader, zookeeper-lock, zookeeper-queue.",
 )

@@ -1,7 +1,7 @@
 """Each command of the guided tour gives the verdict that its comment states.
 
-The tour's graphs are the PNG files in the `anomalies` directories of these runs, reduced to a
-palette of 256 colors. The commands without a comment are matrices; see test_experiments.py.
+`make gallery` draws the tour's graphs of anomalies. The commands without a comment are matrices;
+see test_experiments.py.
 """
 
 from __future__ import annotations

@@ -130,7 +130,7 @@ SCRIPTS = {name: s for names, s in _SCRIPTS_BY_MODELS.items() for name in names.
 UNSCRIPTED_MODELS = {
     "availability", "convergence", "g-counter", "pn-counter", "revisions", "sequential", "stats",
     "zookeeper-barrier", "zookeeper-config", "zookeeper-counter", "zookeeper-leader",
-    "zookeeper-lock",
+    "zookeeper-lock", "answers",
 }  # fmt: skip
 
 
