@@ -38,10 +38,9 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH, Op
-from weaklink.harness.history.values import to_json_data, values_equal
+from weaklink.harness.history.values import to_json_data
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
-MAX_WINDOW_OPS = 400  # The operations nearest to the offending one are kept.
 
 
 class ConsistencyRule(Struct, frozen=True):
@@ -73,7 +72,7 @@ class Violation(Struct, frozen=True):
             watch event at this position is plotted too.
         notes: See `Anomaly.notes`.
         lost_write: An acknowledged operation whose effect was lost.
-        all_keys: Whether the plot shows operations on all keys, not only the culprit's.
+        all_keys: Whether the violation spans keys, so that its plot is not named after one.
         position_labels: See `Anomaly.position_labels`.
         similar_ops: See `Anomaly.similar_ops`.
         kind: See `Anomaly.kind`.
@@ -258,12 +257,6 @@ def build_anomaly(
     start = min([call.invoke.time for call in calls] + event_times)
     end = max(detected_time, *(call.end_time for call in calls), *event_times)
     key = UNSET if violation.all_keys else culprit.invoke.key
-    nearby = sorted(
-        (abs(call.invoke.time - culprit.invoke.time), history.op_index(position))
-        for position, call in zip(history.invocation_indices, history.calls, strict=True)
-        if call.invoke.time <= end and call.end_time >= start
-        if violation.all_keys or values_equal(call.invoke.key, key)
-    )
     indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
 
     if violation.lost_write is None:
@@ -280,7 +273,6 @@ def build_anomaly(
         description=violation.message + fault_suffix,
         violating_op=culprit.invoke.index,
         counterexample=indices,
-        window_ops=tuple(sorted({*indices, *(index for _, index in nearby[:MAX_WINDOW_OPS])})),
         window=(start, end),
         edges=tuple(edge for edge in violation.edges if edge.source != edge.target),
         key=None if key is UNSET else key,

@@ -57,6 +57,10 @@ HEADLINES = {  # The first key that is a substring of the anomaly's name applies
     "poll-skip": "a consumer skipped messages",
     "": "transactions on the logs contradict each other",
 }
+_EDGE_REASONS = {
+    "wr": "The next transaction polled a message that this one sent.",
+    "rt": "This transaction ended before the next one began.",
+}
 
 LogMessage = tuple[str, Hashable]  # A log's key and the message's value.
 RecordsByKey = dict[str, list[tuple[int | None, Hashable]]]  # `(offset, value)` pairs, in order.
@@ -208,7 +212,10 @@ def _make_anomaly(
 ) -> KafkaAnomaly:
     """Build an anomaly with Jepsen's `name` and `detail`. The last of `txns` is the culprit."""
     *others, culprit = calls = [txn.call for txn in txns]
-    edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds))
+    edges = [
+        make_edge(source, target, kind, _EDGE_REASONS[kind])
+        for source, target, kind in zip(calls, [*calls[1:], calls[0]], edge_kinds, strict=False)
+    ]
     headline = next(message for part, message in HEADLINES.items() if part in name)
     rule = ConsistencyRule(FindingCode.KAFKA_ANOMALY, name, headline)
     fields = {"anomaly": name}

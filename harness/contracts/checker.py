@@ -209,7 +209,6 @@ class Anomaly(Struct, frozen=True):
         description: The full explanation.
         violating_op: The operation that cannot be linearized.
         counterexample: A small set of operations that contradict each other.
-        window_ops: The operations in `window`.
         window: The start and end of the interval to plot, in nanoseconds.
         edges: One cycle of orders, in sequence, or nothing if no cycle proves the violation. Each
             operation of `counterexample` is on the cycle, or is the evidence of one of its edges.
@@ -247,7 +246,6 @@ class Anomaly(Struct, frozen=True):
     description: str
     violating_op: int
     counterexample: tuple[int, ...]
-    window_ops: tuple[int, ...]
     window: tuple[Nanos, Nanos]
     edges: tuple[DependencyEdge, ...] = ()
     key: Any = None

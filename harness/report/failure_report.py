@@ -132,9 +132,7 @@ class ReportedOperation(Struct, frozen=True):
     """
 
     index: int
-    name: str
     process: int | str
-    client: str
     node: str
     key: str
     description: str
@@ -143,6 +141,8 @@ class ReportedOperation(Struct, frozen=True):
     position: str
     violation: str
     cluster_state: ReportedClusterState
+    name: str = ""
+    client: str = ""
 
 
 class ShrinkSummary(Struct, frozen=True):

@@ -70,7 +70,6 @@ from weaklink.harness.history.values import values_equal
 
 OrderFinder = Callable[[], tuple[PartialLinearization, ...]]
 
-MAX_WINDOW_OPS = 500  # The operations nearest to the failing one are kept.
 # The work limit for testing whether a violation depends on a later response.
 RECHECK_SLICES = 64
 
@@ -350,7 +349,7 @@ def _find_detection_rank(
 def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> Anomaly:
     """Build the plottable Anomaly for the violation in `context`, which `last_op` revealed.
 
-    It includes the concurrent operations on `key`, and names any fault that was active.
+    Its description names any fault that was active.
     """
     history = context.history
     ops = context.ops
@@ -365,15 +364,6 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     start_time = min(events[op_id].time for op_id in (*shown_ids, last_op.op_id))
     last_returns = (partner[last_op.op_id], partner[culprit.op_id])
     end_time = max(events[position].time for position in (*shown_ids, *last_returns))
-    times = history.times  # Unlike `events`, this decodes no lines of a long history.
-    overlapping = [
-        op
-        for op in ops
-        if (op.ret == FOREVER or times[partner[op.op_id]] >= start_time)
-        and times[op.op_id] <= end_time
-    ]
-    overlapping.sort(key=lambda op: abs(times[op.op_id] - times[last_op.op_id]))
-    nearby = overlapping[:MAX_WINDOW_OPS]
 
     optional = explanation.optional_ids
     if not explanation.start_states:  # Indeterminate operations need not be marked as optional.
@@ -397,9 +387,6 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         + fault_suffix,
         violating_op=index(culprit.op_id),
         counterexample=tuple(dict.fromkeys(map(index, shown_ids))),
-        window_ops=tuple(
-            sorted({index(op_id) for op_id in (*(op.op_id for op in nearby), *shown_ids)})
-        ),
         window=(start_time, end_time),
         edges=explanation.edges,
         key=key,

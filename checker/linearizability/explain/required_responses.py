@@ -357,7 +357,6 @@ def add_required_responses(
     return replace(
         anomaly,
         counterexample=(*anomaly.counterexample, *missing),
-        window_ops=tuple(sorted({*anomaly.window_ops, *missing})),
         window=(min(times), max(times)),
         verified=anomaly.verified is not False,
     )

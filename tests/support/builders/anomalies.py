@@ -78,14 +78,13 @@ class AnomalyBuilder:
         message: str,
         key: Any = None,
     ) -> Anomaly:
-        """Build an anomaly from `add_op` IDs, with all client operations in its window."""
+        """Build an anomaly from `add_op` IDs."""
         indices = tuple(self.history_index(c) for c in counterexample)
         times = [history.ops[i].time for i in indices]
         return Anomaly(
             description=message,
             violating_op=self.history_index(violating_op),
             counterexample=indices,
-            window_ops=tuple(call.invoke.index for call in history.calls),
             window=(min(times) - 20 * MS, history.end_time),
             edges=tuple(_renumber_edge(edge, self.history_index) for edge in edges),
             key=key,
@@ -263,7 +262,6 @@ def concatenate_examples(
             anomaly,
             violating_op=offset + anomaly.violating_op,
             counterexample=tuple(offset + i for i in anomaly.counterexample),
-            window_ops=tuple(offset + i for i in anomaly.window_ops),
             window=(start + anomaly.window[0], start + anomaly.window[1]),
             edges=tuple(edges),
         )

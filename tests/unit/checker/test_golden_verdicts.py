@@ -158,6 +158,8 @@ def result_symbol(result: CheckResult) -> str:
     """Return "." for valid, "?" for unknown, or a symbol for the counterexample's size."""
     if result.verdict != Verdict.INVALID:
         return "." if result.verdict == Verdict.VALID else "?"
+    if not result.anomalies:  # The violation involves no request, as a duplicate event does.
+        return "0"
     anomaly = result.anomalies[0]
     size = len((anomaly.minimal_proof or anomaly).counterexample)
     return (digits + ascii_lowercase)[size] if size < 36 else "+"

@@ -59,7 +59,6 @@ def test_start_states_and_irrelevant_response_are_marked(builder: Any) -> None:
         base_anomaly.description,
         base_anomaly.violating_op,
         base_anomaly.counterexample,
-        base_anomaly.window_ops,
         base_anomaly.window,
         base_anomaly.edges,
         verified=True,

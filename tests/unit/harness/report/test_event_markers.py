@@ -98,7 +98,7 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
         text = path.read_text()
         assert "watch event" in text and "session event" in text
     else:
-        violation = Anomaly("wrong event: ...", 0, (0, 3), (0, 3), (0, 9 * MS), observations=(5,))
+        violation = Anomaly("wrong event: ...", 0, (0, 3), (0, 9 * MS), observations=(5,))
         anomaly.plot_anomaly(
             path,
             violation,
@@ -123,7 +123,7 @@ def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
     path = tmp_path / "x.svg"
     edges = (DependencyEdge(0, 3, "zxid", "1.7 is before 1.9"), DependencyEdge(3, 0, "required"))
     violation = Anomaly(
-        "lost watch: ...", 0, (0, 3), (0, 3), (0, 9 * MS), edges, violation_label="lost watch",
+        "lost watch: ...", 0, (0, 3), (0, 9 * MS), edges, violation_label="lost watch",
         position_labels=((3, "zxid 1:9"),), notes=("log 1.9: setData /a 6", "log 1.10: noop"),
     )  # fmt: skip
     anomaly.plot_anomaly(

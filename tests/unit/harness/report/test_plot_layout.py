@@ -79,7 +79,6 @@ def test_timeline_reports_truncation(builder: Any, tmp_path: Path) -> None:
         "",
         violating_op=history.calls[700].invoke.index,
         counterexample=(),
-        window_ops=(),
         window=(0, 1),
     )
     timeline.plot_timeline(tmp_path / "t.svg", history, [], [error], concurrency=10, max_ops=300)
@@ -104,7 +103,6 @@ def test_large_counterexample_plots_ops_nearest_to_the_violation() -> None:
         "",
         violating_op=200,
         counterexample=tuple(calls),
-        window_ops=tuple(calls),
         window=(0, 400 * MS),
     )
     core = select_counterexample_ops(anomaly, calls)

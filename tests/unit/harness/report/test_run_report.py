@@ -236,7 +236,6 @@ def test_degenerate_histories_render_without_warnings(tmp_path: Path, ops: list[
         "it <is> odd",
         violating_op=0,
         counterexample=(0,),
-        window_ops=(0, 99),
         window=(0, 0),
         key="../..",
     )
