@@ -8,7 +8,6 @@ builds its anomalies in checker/linearizability/explain.
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -197,7 +196,7 @@ def result_with_counts(
         return result_from_violations(history, [], data, unknown_reason)
     first = ordered[0].with_rule_name
     cause = first.message + total_suffix(len(ordered), "in all")
-    headline = first.rule.headline + total_suffix(counts[first.rule.name], "times")
+    headline = extend_headline(first.rule.headline, total_suffix(counts[first.rule.name], "times"))
     return result_from_violations(history, [first], data, cause=cause, headline=headline)
 
 
@@ -209,8 +208,7 @@ def result_for_invalid_keys(
     `anomalies` explains the first few of those keys. The message describes the first and counts the
     rest. `data` becomes the result's statistics.
     """
-    headline = anomalies[0].headline + keys_suffix(anomalies[0].key, key_count)
-    headline = re.sub(r"(\([a-z ]+)\) \(key ", r"\1, key ", headline)  # "(stale read, key 3)"
+    headline = extend_headline(anomalies[0].headline, keys_suffix(anomalies[0].key, key_count))
     findings = tuple(anomaly.finding for anomaly in anomalies if anomaly.finding)
     result = CheckResult(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
     return with_remaining_count(result, key_count - 1, "key", "keys")
@@ -369,6 +367,19 @@ def format_at_zxid(call: Call) -> str:
 def format_process(call: Call) -> str:
     """Name the client that made a call, as in "process 3"."""
     return formatting.format_client(call.invoke)
+
+
+def extend_headline(headline: str, suffix: str) -> str:
+    """Append a remark in parentheses to a headline, or merge it with the one that ends it.
+
+    >>> extend_headline("an old value (stale read)", " (key 3)")
+    'an old value (stale read, key 3)'
+    >>> extend_headline("an old value", " (key 3)"), extend_headline("an old value (stale)", "")
+    ('an old value (key 3)', 'an old value (stale)')
+    """
+    if suffix and headline.endswith(")"):
+        return f"{headline.removesuffix(')')}, {suffix.removeprefix(' (')}"
+    return headline + suffix
 
 
 def keys_suffix(first_key: Any, count: int) -> str:

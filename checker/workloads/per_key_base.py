@@ -13,6 +13,7 @@ from weaklink.checker.base.op_queries import MalformedHistoryError, group_by_key
 from weaklink.checker.base.violation import (
     MAX_PLOTTED_VIOLATIONS,
     Violation,
+    extend_headline,
     keys_suffix,
     result_from_violations,
 )
@@ -121,7 +122,7 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
         return CheckResult(Verdict.VALID, None, data)
     key, first = next(iter(violations.items()))
     cause = _prefix_with_key(key, first.message)
-    headline = first.rule.headline + keys_suffix(key, len(violations))
+    headline = extend_headline(first.rule.headline, keys_suffix(key, len(violations)))
     return result_from_violations(
         history,
         list(violations.values())[:MAX_PLOTTED_VIOLATIONS],
