@@ -181,7 +181,10 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
         return FindingCode.UNWRITTEN_VALUE, f"{op_text}, with {value_text}, {origin_text}"
     if first.f != "read" and first.result < 1:
         return FindingCode.COUNTER_TOO_LOW, f"{op_text}, which is less than was added"
-    return FindingCode.COUNTER_TOO_HIGH, f"{op_text}, which is more than all increments add up to"
+    return (
+        FindingCode.COUNTER_TOO_HIGH,
+        f"{op_text}, which is more than earlier increments can explain",
+    )
 
 
 def _describe_divergence(a: Any, b: Any) -> str:

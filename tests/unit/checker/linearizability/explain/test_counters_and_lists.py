@@ -130,7 +130,7 @@ def test_counter_that_echoes_amounts_causes_no_false_positive(seeds: Seeds) -> N
 
 def test_too_high_counter_read_is_explained() -> None:
     assert cause_or_verdict(pending_op(0, 0, "increment", 1), ok_op(1, 2, 1, "read", 2)) == (
-        "read by process 1 returned 2 at 2 ms, which is more than all increments add up to; "
+        "read by process 1 returned 2 at 2 ms, which is more than earlier increments can explain; "
         "by then 0 had certainly been added, and up to 1 more may have been"
     )
 
