@@ -210,7 +210,10 @@ def _summarize_errors(
 def _make_anomaly(
     name: str, txns: Sequence[KafkaTxn], text: str, detail: dict[str, Any], *edge_kinds: str
 ) -> KafkaAnomaly:
-    """Build an anomaly with Jepsen's `name` and `detail`. The last of `txns` is the culprit."""
+    """Build an anomaly with Jepsen's `name` and `detail`. The last of `txns` is the culprit.
+
+    If `txns` form a cycle, `edge_kinds` has the kind of the edge that leaves each of them.
+    """
     *others, culprit = calls = [txn.call for txn in txns]
     edges = [
         make_edge(source, target, kind, _EDGE_REASONS[kind])
@@ -370,7 +373,7 @@ def _find_aborted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                 f"{format_process(reader.call)} polled {_format_message(key, value)}, whose send "
                 "had failed"
             )
-            yield _make_anomaly("G1a", (writer, reader), text, {"key": key, "value": value}, "wr")
+            yield _make_anomaly("G1a", (writer, reader), text, {"key": key, "value": value})
 
 
 def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -443,7 +446,7 @@ def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                     "index": positions[0],
                     "max-read-index": first_index[last_read],
                 }
-                yield _make_anomaly("lost-write", (writer, reader), text, detail, "ww")
+                yield _make_anomaly("lost-write", (writer, reader), text, detail)
 
 
 def _find_precommitted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -504,7 +507,7 @@ def _check_consecutive(
             if next_position < position
             else ", which is the same message"
         )
-        yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail, "process")
+        yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail)
     else:
         skipped = [
             values[0]
@@ -515,9 +518,7 @@ def _check_consecutive(
         text += (
             f", skipping {formatting.format_value(skipped[0])}, which is between them in the log"
         )
-        yield _make_anomaly(
-            f"{prefix}{f}-skip", txns, text, detail | {"skipped": skipped}, "process"
-        )
+        yield _make_anomaly(f"{prefix}{f}-skip", txns, text, detail | {"skipped": skipped})
 
 
 def _check_order_across_txns(
@@ -592,7 +593,7 @@ def _find_vanished_messages(
                 f"missing when {format_process(last.call)} later read the whole log"
             )
             detail = {"key": key, "value": value}
-            yield _make_anomaly("lost-write", (reader, last), text, detail, "rt")
+            yield _make_anomaly("lost-write", (reader, last), text, detail)
 
 
 def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]:
@@ -631,7 +632,7 @@ def _find_undelivered(
                     f"{format_process(send.call)} had sent; "
                 )
                 text += f"{format_process(poll.call)} polled the log afterwards and got no messages"
-                yield _make_anomaly("unseen", (send, poll), text, {}, "rt")
+                yield _make_anomaly("unseen", (send, poll), text, {})
 
 
 # Dependency cycles: a transaction polled a message that transitively depends on it.

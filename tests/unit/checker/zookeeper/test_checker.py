@@ -388,8 +388,8 @@ def test_z7_reports_how_logs_differ() -> None:
     line["time"] += 1
     cause = check_history(corrupted).message or ""
     assert (
-        f"(time {line['time'] - 1}), but n2 holds the same (time {line['time']}); 1 entries"
-        in cause
+        f"(time {line['time'] - 1}), but n2 holds the same (time {line['time']}); "
+        "the logs differ in 1 place" in cause
     )
 
 
