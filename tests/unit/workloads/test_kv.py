@@ -114,7 +114,7 @@ def test_correct_store_is_linearizable_despite_lost_responses(
 
 
 @pytest.mark.parametrize(
-    ("kind", "expected_message"), [("list", "twice"), ("counter", "more than all")]
+    ("kind", "expected_message"), [("list", "twice"), ("counter", "can explain")]
 )
 @pytest.mark.slow
 def test_duplicated_operation_is_detected(kind, expected_message):

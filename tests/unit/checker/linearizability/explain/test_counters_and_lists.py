@@ -139,8 +139,8 @@ def test_indeterminate_increments_bound_the_total() -> None:
     indeterminate = [pending_op(i, i, "increment", 1) for i in range(3)]
     late = pending_op(50, 9, "increment", 1)
     assert cause_or_verdict(*indeterminate, _increment(10, 20, 4, 4), late) == "valid"
-    assert "more than all" in cause_or_verdict(*indeterminate[:2], _increment(10, 20, 4, 4))
-    assert "more than all" in cause_or_verdict(*indeterminate[:2], _increment(10, 20, 4, 4), late)
+    assert "can explain" in cause_or_verdict(*indeterminate[:2], _increment(10, 20, 4, 4))
+    assert "can explain" in cause_or_verdict(*indeterminate[:2], _increment(10, 20, 4, 4), late)
 
 
 def _increment(start: float, end: float, process: int, number: int) -> list[Any]:
