@@ -322,9 +322,13 @@ class _KeyStalenessCheck:
         newer = phrases.get_call(self._history, lag.newest.op_id)
         older = phrases.get_call(self._history, lag.read.op_id)
         first, second = name_calls(newer, older)
+        versions = {op.op_id: version for version, op in self.observations}
+        newer_version = versions[lag.newest.op_id]
+        older_version = versions[lag.read.op_id]
         reason = (
-            f"{second} returned an older version than {first}. Both read through one node, which "
-            f"must never go back, so {second} must come first."
+            f"{second} returned version {older_version} of the key, and {first} version "
+            f"{newer_version}. Both read through one node, which must never go back, so {second} "
+            "must come first."
         )
         edges = (
             make_edge(newer, older, "rt", f"{first} finished before {second} began."),
@@ -333,7 +337,14 @@ class _KeyStalenessCheck:
         explanation = ViolationExplanation(
             FindingCode.NON_MONOTONIC_READ, (lag.newest, lag.read), message, edges=edges
         )
-        return self._build_rule_anomaly(NON_MONOTONIC_READ, explanation, lag.read)
+        return replace(
+            self._build_rule_anomaly(NON_MONOTONIC_READ, explanation, lag.read),
+            position_labels=(
+                (newer.invoke.index, f"version {newer_version}"),
+                (older.invoke.index, f"version {older_version}"),
+            ),
+            notes=("Versions count the writes of the key, in the order that the responses show.",),
+        )
 
     def _explain_key(
         self,

@@ -112,7 +112,9 @@ def _explain_out_of_bounds(
     rule = ConsistencyRule(FindingCode.COUNTER_TOO_LOW, "too low", headline)
     acknowledged = [add for add in ok_calls(calls, "add") if add.end_time < read.invoke.time]
     shown = sort_by_completion(acknowledged)[-MAX_SHOWN_ADDS:]
-    notes = []
-    if omitted := lowest - sum(parse_amount(add.invoke) for add in shown):
-        notes.append(f"The adds that are not shown contribute at least {omitted:,}.")
+    shown_sum = sum(parse_amount(add.invoke) for add in shown)
+    note = f"The adds that are drawn finished before the read began, and contribute {shown_sum:,}."
+    if omitted := lowest - shown_sum:
+        note += f" The adds that are not shown contribute at least {omitted:,}."
+    notes = [f"{note} So the read had to return at least {lowest:,}, not {value:,}."]
     return Violation(rule, message + suffix, read, shown, notes=notes, fields=fields)

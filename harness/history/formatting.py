@@ -189,7 +189,12 @@ def _describe_generic_op(f: Any, *values: Any) -> PhraseTemplate:
 
 def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
     """Return a phrase that lists a transaction's reads and writes, or None if it is not one."""
-    if f != "txn" or not _is_list(parts) or not all(_is_list(part, 3, 3) for part in parts):
+    if f != "txn" or not _is_list(parts):
+        return None
+    log_steps = [step for part in parts if (step := _describe_log_step(part))]
+    if len(log_steps) == len(parts):
+        return PhraseTemplate("txn ({})", "{}", parts=log_steps)
+    if not all(_is_list(part, 3, 3) for part in parts):
         return None
     rows = [
         _describe_generic_op(f, key)
@@ -198,6 +203,23 @@ def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
         for f, key, value in parts
     ]
     return PhraseTemplate("txn ({})", "{}", parts=rows)
+
+
+def _describe_log_step(step: Any) -> PhraseTemplate | None:
+    """Return a phrase for a send or poll of a Kafka transaction, or None if it is neither."""
+    match step:
+        case ["send", key, [int(offset), message]]:
+            template = "send {} to log {} at offset {}"
+            return PhraseTemplate(template, template, (message, key, offset))
+        case ["send", key, message]:
+            return PhraseTemplate("send {} to log {}", "send {} to log {}", (message, key))
+        case ["poll"]:
+            return _describe_generic_op("poll")
+        case ["poll", {**logs}] if all(_is_list(log, 0) for log in logs.values()):
+            polled: list[Any] = list(logs.values())
+            count = pluralize(sum(map(len, polled)), "message")
+            return _describe_generic_op("poll", UnquotedText(count))
+    return None
 
 
 def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import Nanos
@@ -22,7 +23,7 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
 )
 from weaklink.harness.history.history import Call
-from weaklink.harness.history.op import FAIL, INFO, OK, Op
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
 from weaklink.harness.report.ascii_timeline import EARLY_EFFECT_NOTE, describe_start_states
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.plots import panels
@@ -33,7 +34,7 @@ from weaklink.harness.report.plots.canvas import (
     save_figure,
     use_plot_style,
 )
-from weaklink.harness.report.plots.dependency_graph import ARROW_WIDTH, draw_cycle
+from weaklink.harness.report.plots.dependency_graph import ARROW_WIDTH, CYCLE_HEADING, draw_cycle
 from weaklink.harness.report.plots.lanes import (
     IntervalShape,
     Lane,
@@ -65,7 +66,7 @@ from weaklink.harness.store.run_result import capitalize_sentence
 
 WIDTH = 1008.0  # In points; 1400 pixels.
 MAX_OPS_WITHOUT_CYCLE = 26  # A cycle is always drawn with all its operations.
-NO_CYCLE_NOTE = "No cycle of required orders proves this violation, so no arrows are drawn."
+NO_CYCLE_NOTE = "The proof of this violation is not a cycle of orders, so it has no arrows."
 _MARGIN = 22.0
 _LANES_LEFT = 118.0
 _LANES_RIGHT = 590.0  # If a cycle is drawn next to them.
@@ -81,11 +82,12 @@ _TICK_FONT = Font(8, MUTED_COLOR)
 _OP_FONT = Font(9.5, "black", "bold")
 _CONTEXT_FONT = Font(8.5)
 _EVENT_COLOR = MARK_COLORS[WATCH_EVENT_MARK]
+_FAULT_TINT = "#FAF3DC"
 _PERIOD_STYLE = ShapeStyle(get_fault_color("pause"))
 _OUTCOME_MEANINGS = {
     OK: "succeeded (✓), or returned a value (→)",
     INFO: "no answer (?): may take effect at any later time",
-    FAIL: "failed (✗): had no effect",
+    FAIL: "refused or failed (✗): changed nothing",
 }
 
 
@@ -121,8 +123,12 @@ def plot_anomaly(
     for kind in dict.fromkeys(get_edge_kind(edge.kind) for edge in cycle):
         legend.append(_LegendEntry(kind.title, ShapeStyle(kind.color), None))
     bottom = _add_legend(sketch, legend, bottom + 10, right) + 4
-    # Without a cycle, the notes explain the violation.
-    notes_font = _NOTE_FONT if cycle or anomaly.proof else _EXPLANATION_FONT
+    notes_font = _NOTE_FONT
+    if anomaly.notes and not cycle and not anomaly.proof:  # The notes explain the violation.
+        notes_font = _EXPLANATION_FONT
+        bottom = sketch.add_paragraph(
+            _MARGIN, bottom + 6, right - _MARGIN, CYCLE_HEADING, _HEADING_FONT
+        )
     for notes, font in ((anomaly.notes, notes_font), (timeline.list_footnotes(), _NOTE_FONT)):
         for note in map(sanitize_line, notes):
             bottom = sketch.add_paragraph(_MARGIN, bottom + 2, right - _MARGIN, note, font)
@@ -238,9 +244,9 @@ class _AnomalyTimeline:
         clients_top = draw_lanes(sketch, context, _MARGIN, area)
         area = Area(_LANES_LEFT, clients_top, self._right, clients_top)
         bottom = draw_lanes(sketch, self._build_client_lanes(), _MARGIN, area)
-        for band in panels.merge_bands(self._faults):
+        for band in panels.merge_bands([replace(band, kind="fault") for band in self._faults]):
             left, right = panels.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
-            sketch.add_shading(Area(left, clients_top, right, bottom), get_fault_color(band.kind))
+            sketch.add_shading(Area(left, clients_top, right, bottom), _FAULT_TINT)
         for time in self._ticks:
             sketch.add_guide(self._scale(time), clients_top, bottom + 4, GRID_COLOR)
         return self._add_axis(sketch, bottom)
@@ -278,7 +284,8 @@ class _AnomalyTimeline:
         lanes = []
         for process in dict.fromkeys(call.invoke.process for call in self._calls):
             calls = [call for call in self._calls if call.invoke.process == process]
-            intervals = [self._build_op_interval(call) for call in calls]
+            nodes = list(dict.fromkeys(call.served_by for call in calls if call.served_by))
+            intervals = [self._build_op_interval(call, names_node=len(nodes) > 1) for call in calls]
             for period in self._anomaly.client_periods:
                 if period.process == process:
                     span = (self._scale(period.start), self._scale(period.end))
@@ -288,8 +295,13 @@ class _AnomalyTimeline:
                 event for event in self._events if process_by_event.get(event.index) == process
             ]
             intervals += map(self._build_event_interval, events)
-            nodes = ", ".join(dict.fromkeys(call.served_by for call in calls if call.served_by))
-            detail = sanitize_line(f"through {nodes}") if nodes else ""
+            details = [f"through {', '.join(nodes)}"] if nodes else []
+            details += [
+                f"session {format_unquoted(session)}"
+                for session, processes in self._find_shared_sessions().items()
+                if process in processes
+            ]
+            detail = sanitize_line(", ".join(details))
             lanes.append(Lane(format_client(calls[0].invoke), detail, intervals))
 
         other_events = [event for event in self._events if event.index not in process_by_event]
@@ -299,7 +311,15 @@ class _AnomalyTimeline:
             lanes.append(Lane(f"session {format_unquoted(session)}", "", intervals))
         return lanes
 
-    def _build_op_interval(self, call: Call) -> LaneInterval:
+    def _find_shared_sessions(self) -> dict[int | str, set[ProcessId]]:
+        """Return the processes of each session in which several of the drawn ones took part."""
+        sessions: dict[int | str, set[ProcessId]] = {}
+        for call in self._calls:
+            if call.last_op.session is not UNSET:
+                sessions.setdefault(call.last_op.session, set()).add(call.invoke.process)
+        return {session: processes for session, processes in sessions.items() if len(processes) > 1}
+
+    def _build_op_interval(self, call: Call, *, names_node: bool) -> LaneInterval:
         anomaly = self._anomaly
         index = call.invoke.index
         fill = OUTCOME_COLORS[call.outcome]
@@ -313,6 +333,8 @@ class _AnomalyTimeline:
 
         item = self.items[index]
         label = item.name if anomaly.op_names and item.name else item.label
+        if names_node and call.served_by:
+            label += f" · {sanitize_line(call.served_by)}"
         position = dict(anomaly.position_labels).get(index)
         if position:
             label += f" · {sanitize_line(position)}"
@@ -344,6 +366,9 @@ class _AnomalyTimeline:
             meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "its result does not matter"
             style = ShapeStyle("white", TEXT_COLOR, 1.0, is_dashed=True)
             entries.append(_LegendEntry(meaning, style, IntervalShape.BAR))
+        if self._faults:
+            style = ShapeStyle(_FAULT_TINT)
+            entries.append(_LegendEntry("a fault was active", style, IntervalShape.BAR))
         if self._events:
             meaning = "an event that the client was told of"
             entries.append(_LegendEntry(meaning, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT))
@@ -353,6 +378,11 @@ class _AnomalyTimeline:
         """Return sentences that say what the plot proves, and what it leaves out."""
         anomaly = self._anomaly
         notes = []
+        if self._find_shared_sessions():
+            notes.append(
+                "Processes with the same session are one client. It may send a request before the "
+                "previous one is answered, and they must take effect in the order of sending."
+            )
         if not anomaly.proof and not get_cycle(anomaly):
             notes.append(NO_CYCLE_NOTE)
         op_count = len({*anomaly.counterexample, anomaly.violating_op}) + anomaly.omitted_op_count

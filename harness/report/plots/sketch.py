@@ -143,7 +143,7 @@ class Sketch:
 
         for area, color in self._shading:
             size = (area.right - area.left, area.bottom - area.top)
-            axes.add_artist(Rectangle((area.left, area.top), *size, fc=color, alpha=0.3, zorder=0))
+            axes.add_artist(Rectangle((area.left, area.top), *size, fc=color, alpha=0.8, zorder=0))
         if self._lines:
             points, colors, widths = zip(*self._lines, strict=True)
             lines = LineCollection(points, colors=colors, linewidths=widths, zorder=1)

@@ -203,3 +203,15 @@ def test_fault_after_a_lost_write_is_drawn_among_many_later_ones(tmp_path: Path)
     texts = list_texts(draw(tmp_path, history, anomaly))
     assert "kill n0" in texts and "kill n10" not in texts
     assert f"B: read → {elements}" in texts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("second_session", ["0x1", "0x2"])
+def test_session_is_shown_if_processes_share_it(tmp_path: Path, second_session: str) -> None:
+    builder = AnomalyBuilder()
+    write = builder.add_op(0, "write", 1, 0, 9 * MS, session="0x1")
+    read = builder.add_op(1, "read", None, MS, 2 * MS, session=second_session)
+    history = builder.build_history()
+    anomaly = builder.build_anomaly(history, [write, read], read, [], "missed its own write")
+    texts = list_texts(draw(tmp_path, history, anomaly))
+    assert texts.count("session 0x1") == (2 if second_session == "0x1" else 0)

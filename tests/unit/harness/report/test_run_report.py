@@ -199,7 +199,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
     text = " ".join(ET.parse(report_dir / "anomalies/5.svg").getroot().itertext())
     for expected in (
         "Not linearizable · key 5",
-        "read by process 3 from n1 returned 4 at 12.353 s",
+        "Read by process 3 from n1 returned 4 at 12.353 s",
         "partition [n1] | [n2 n3]",
         "process 3 → n1",
         "write 7 ✓",
