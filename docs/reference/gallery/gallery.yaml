@@ -669,8 +669,8 @@ families:
       - kind: kafka-anomaly
         title: Anomaly in a log of messages
         text: >
-          The red label is Jepsen's name for the anomaly. A send returns `[offset, message]`, and
-          here two sends to one log got the same offset.
+          The red label is Jepsen's name for the anomaly. Here two sends to one log got the same
+          offset.
         source: {command: run, plan: raft-kafka, time_limit: 4s, set: [system.bug=txn-reads-first, *no_invariants]}
       - kind: bank-negative-balance
         title: Negative balance
