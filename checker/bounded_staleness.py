@@ -337,14 +337,7 @@ class _KeyStalenessCheck:
         explanation = ViolationExplanation(
             FindingCode.NON_MONOTONIC_READ, (lag.newest, lag.read), message, edges=edges
         )
-        return replace(
-            self._build_rule_anomaly(NON_MONOTONIC_READ, explanation, lag.read),
-            position_labels=(
-                (newer.invoke.index, f"version {newer_version}"),
-                (older.invoke.index, f"version {older_version}"),
-            ),
-            notes=("Versions count the writes of the key, in the order that the responses show.",),
-        )
+        return self._build_rule_anomaly(NON_MONOTONIC_READ, explanation, lag.read)
 
     def _explain_key(
         self,
@@ -368,6 +361,12 @@ class _KeyStalenessCheck:
         culprit_call, *related = (
             phrases.get_call(history, op.op_id) for op in (culprit, *explanation.ops)
         )
+        shown_ids = {op.op_id for op in (culprit, *explanation.ops)}
+        versions = [
+            (history.op_index(op.op_id), f"version {version}")
+            for version, op in self.observations
+            if op.op_id in shown_ids
+        ]
         violation = Violation(
             rule,
             explanation.sentence,
@@ -375,6 +374,8 @@ class _KeyStalenessCheck:
             related,
             explanation.edges,
             kind=explanation.kind,
+            position_labels=versions,
+            notes=["Versions count the writes of the key, in the order that the responses show."],
         )
         return build_anomaly(history, violation, find_fault_and_epoch_intervals(history))
 

@@ -245,11 +245,14 @@ def build_anomaly(
     calls = [*violation.related, culprit]
     detected_time = culprit.end_time
     observations = {event.index for event in violation.events}
+    violating_event = None
     if detected_at >= 0:
         detection = history.ops[detected_at]
         detected_time = max(detected_time, detection.time)
         if detection.process == WATCH:
             observations.add(history.op_index(detected_at))
+        if detection.f == "watch" and not detection.is_client:
+            violating_event = history.op_index(detected_at)
 
     event_times = [event.time for event in violation.events]
     start = min([call.invoke.time for call in calls] + event_times)
@@ -270,6 +273,7 @@ def build_anomaly(
     return Anomaly(
         description=violation.message + fault_suffix,
         violating_op=culprit.invoke.index,
+        violating_event=violating_event,
         counterexample=indices,
         window=(start, end),
         edges=tuple(edge for edge in violation.edges if edge.source != edge.target),

@@ -201,9 +201,6 @@ class FinalSumChecker(IndependentChecker):
             f"the sum of the additions is {ranges}"
         )
         headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
-        return KeyResult(
-            data,
-            Violation(
-                ConsistencyRule(FindingCode.WRONG_FINAL_SUM, "wrong sum", headline), message, first
-            ),
-        )
+        rule = ConsistencyRule(FindingCode.WRONG_FINAL_SUM, "wrong sum", headline)
+        additions = [call for call in adds if not call.is_failed]
+        return KeyResult(data, Violation(rule, message, first, additions))

@@ -241,6 +241,7 @@ class Anomaly(Struct, frozen=True):
             instead because it is easier to read. A note then says why no omitted operation could
             help, if the violation is about order.
         client_periods: The periods that explain the violation, and that are not faults.
+        violating_event: The watch event that is wrong, if `violating_op` only leads up to it.
     """
 
     description: str
@@ -267,6 +268,7 @@ class Anomaly(Struct, frozen=True):
     proof: tuple[ProofStatement, ...] = ()
     minimal_proof: Anomaly | None = None
     client_periods: tuple[ClientPeriod, ...] = ()
+    violating_event: int | None = None
 
     @property
     def graph(self) -> nx.DiGraph[int]:

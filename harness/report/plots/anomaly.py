@@ -133,7 +133,7 @@ def plot_anomaly(
         for note in map(sanitize_line, notes):
             bottom = sketch.add_paragraph(_MARGIN, bottom + 2, right - _MARGIN, note, font)
     if cycle:
-        marked = (anomaly.violating_op, *anomaly.similar_ops)
+        marked = (_get_culprit(anomaly), *anomaly.similar_ops)
         corner = (_CYCLE_LEFT, top)
         cycle_bottom = draw_cycle(sketch, cycle, timeline.items, marked, corner, WIDTH - _MARGIN)
         bottom = max(bottom, cycle_bottom)
@@ -323,13 +323,11 @@ class _AnomalyTimeline:
         anomaly = self._anomaly
         index = call.invoke.index
         fill = OUTCOME_COLORS[call.outcome]
-        if index == anomaly.violating_op or index in anomaly.similar_ops:
+        if index == _get_culprit(anomaly) or index in anomaly.similar_ops:
             style = ShapeStyle(fill, RED, 2.2)
         else:
             style = ShapeStyle(fill, TEXT_COLOR, 1.0, is_dashed=index in anomaly.optional_ops)
-        tag = ""
-        if index == anomaly.violating_op:
-            tag = sanitize_line(anomaly.violation_label) or "fits no valid order"
+        tag = self._format_tag(index)
 
         item = self.items[index]
         label = item.name if anomaly.op_names and item.name else item.label
@@ -351,7 +349,20 @@ class _AnomalyTimeline:
         font = Font(9, _EVENT_COLOR, "bold")
         item = self.items[event.index]
         label = " · ".join(filter(None, (item.label, item.origin)))
-        return LaneInterval(x, x, label, font, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT)
+        return LaneInterval(
+            x,
+            x,
+            label,
+            font,
+            ShapeStyle(_EVENT_COLOR),
+            IntervalShape.POINT,
+            self._format_tag(event.index),
+        )
+
+    def _format_tag(self, index: int) -> str:
+        if index != _get_culprit(self._anomaly):
+            return ""
+        return sanitize_line(self._anomaly.violation_label) or "fits no valid order"
 
     def list_legend_entries(self) -> list[_LegendEntry]:
         """Return an entry for each kind of operation and event that is drawn."""
@@ -397,6 +408,11 @@ class _AnomalyTimeline:
             omitted = pluralize(self._omitted_fault_count, "more fault")
             notes.append(f"The run's page shows {omitted} in this period.")
         return notes
+
+
+def _get_culprit(anomaly: Anomaly) -> int:
+    """Return the index of the operation or event that is marked as wrong."""
+    return anomaly.violating_op if anomaly.violating_event is None else anomaly.violating_event
 
 
 def _select_drawn_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:

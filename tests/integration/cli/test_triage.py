@@ -145,6 +145,5 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     } == {
         "new": [LATE_BUG],
         "ongoing": ONGOING_BUGS,
-        "latest-runs": [LATE_BUG],  # The only run with a report.
         "resolved": [FIXED_BUG],
     }

@@ -150,7 +150,10 @@ def test_workload_is_checked_from_a_file(
     assert check_text(edn(setup, last.format(good), last.format(bad)), model) == INVALID
 
 
-@pytest.mark.parametrize("model", sorted(set(OTHER_CHECKERS) - {"stats", "availability"}))
+# The three that are left out judge only outcomes, and so apply to every workload.
+@pytest.mark.parametrize(
+    "model", sorted(set(OTHER_CHECKERS) - {"stats", "availability", "answers"})
+)
 def test_checker_does_not_pass_a_history_of_another_workload(model: str) -> None:
     model += ":2" if model == "zookeeper-barrier" else ""
     assert check_text(edn("push | 1 | 1", "pop | nil | 2"), model) == UNKNOWN
