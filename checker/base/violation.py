@@ -274,6 +274,7 @@ def build_anomaly(
         description=violation.message + fault_suffix,
         violating_op=culprit.invoke.index,
         violating_event=violating_event,
+        fault_context=fault_suffix if violation.lost_write is None else "",
         counterexample=indices,
         window=(start, end),
         edges=tuple(edge for edge in violation.edges if edge.source != edge.target),

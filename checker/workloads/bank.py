@@ -276,7 +276,17 @@ def _explain_first_error(
         ERROR_CODES[error.type], label, f"a read of the accounts found {error.description}"
     )
     fields = {detail_field: error.detail, "expected_total": total, "count": len(errors)}
-    return Violation(rule, message, read, suspects, fields=fields)
+    notes = []
+    if error.type == WRONG_TOTAL:
+        notes.append(
+            f"The balances of the read add up to {error.detail}, and no order of whole transfers "
+            f"leads there from {total}."
+        )
+    if suspects:
+        notes.append(
+            "The transfers are only suspects: the latest whose amount equals the difference."
+        )
+    return Violation(rule, message, read, suspects, notes=notes, fields=fields)
 
 
 def _find_suspect_transfers(error: BadBankRead, total: int, calls: Sequence[Call]) -> list[Call]:

@@ -371,7 +371,7 @@ class LogReplayChecker:
         end = "until just before" if req.kind == WRITE else "through"
         replay = f"a correct replay of the log {end} zxid {format_zxid(req.position)}"
         if self._has_adopted_path:
-            replay += ", but with the wrong numbers that the servers gave earlier znodes"
+            replay += " (in which earlier znodes keep the wrong numbers that they got)"
         return f"After {replay}, {path} {state}."
 
     def _prove_difference(

@@ -411,10 +411,6 @@ class _SessionWatchChecker:
             f"same session as {proof.name(watch)}, saw a state with that change, but no event for "
             "it had arrived."
         )
-        proof.notes.append(
-            "A session must get the event before any answer that includes the change, even if it "
-            "has moved to another server."
-        )
         return proof
 
     def _find_last_watch(self, event: DeliveredWatchEvent) -> ZooKeeperCall | None:

@@ -293,5 +293,5 @@ def _explain_extra_increment(
             f"to {value} that no increment returned."
         )
     else:
-        proof.notes.append("No increment that got no response can have produced it either.")
+        proof.notes.append("Nor was there an unanswered increment that could have produced it.")
     return proof.build(COUNTER_TOO_HIGH, message)

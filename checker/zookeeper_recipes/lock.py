@@ -615,7 +615,8 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
         for call in writes
         if values_equal(call.invoke.key, read.invoke.key) and call.invoke.value in values
     ]
-    message = f"{format_process(read)}, which held the lock with token {token}, read {list(values)}"
+    seen = formatting.format_value(values)
+    message = f"{format_process(read)}, which held the lock with token {token}, read {seen}"
     if interrupted := next((call for call in writers if not call.is_ok), None):
         message += (
             f": {format_process(interrupted)} crashed after it had written "

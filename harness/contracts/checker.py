@@ -242,6 +242,7 @@ class Anomaly(Struct, frozen=True):
             help, if the violation is about order.
         client_periods: The periods that explain the violation, and that are not faults.
         violating_event: The watch event that is wrong, if `violating_op` only leads up to it.
+        fault_context: The part of `description` that names faults and elections.
     """
 
     description: str
@@ -269,6 +270,7 @@ class Anomaly(Struct, frozen=True):
     minimal_proof: Anomaly | None = None
     client_periods: tuple[ClientPeriod, ...] = ()
     violating_event: int | None = None
+    fault_context: str = ""
 
     @property
     def graph(self) -> nx.DiGraph[int]:

@@ -25,6 +25,7 @@ QUERY_OPS = (*READ_OPS, *REMOVAL_OPS, "contains", "generate", "exists")
 # If these return more than the written value, it is a version or a token.
 WRITE_OPS = ("write", "put", "cas")
 ZNODE_OPS = ("create", "delete", "setData", "check", "exists", "getData", "getChildren")
+_CREATE_FLAGS = {"e": "(ephemeral)", "s": "(sequential)", "es": "(ephemeral, sequential)"}
 MAX_MICRO_OPS = 12  # The limit for describing a transaction in a sentence.
 _JSON_ENCODER = json.JSONEncoder(ensure_ascii=False)
 
@@ -170,6 +171,9 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
             return PhraseTemplate("send {} to log {}", "send {} to log {}", (message, key))
         case "poll", [["poll"]]:
             return _describe_generic_op(f)
+        case "transfer", {"from": source, "to": target, "amount": amount}:
+            template = "transfer {} from {} to {}"
+            return PhraseTemplate(template, template, (amount, source, target))
     path, *rest = argument if _is_list(argument) else [argument]
     if f in ZNODE_OPS and isinstance(path, str) and path.startswith("/"):
         return _describe_znode_op(f, path, rest)
@@ -233,6 +237,8 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
     options = [
         "watch" if option is True else option for option in options if option not in (-1, "", None)
     ]
+    if f == "create":
+        options = [_CREATE_FLAGS.get(str(option), option) for option in options]
     row = _describe_generic_op(
         f, UnquotedText(path), *data, *(option for option in options if option is not False)
     )

@@ -385,6 +385,7 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         description=explanation.sentence
         + counters_and_lists.counter_bounds_suffix(context)
         + fault_suffix,
+        fault_context=fault_suffix,
         violating_op=index(culprit.op_id),
         counterexample=tuple(dict.fromkeys(map(index, shown_ids))),
         window=(start_time, end_time),

@@ -25,6 +25,7 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
 from weaklink.harness.report.ascii_timeline import EARLY_EFFECT_NOTE, describe_start_states
+from weaklink.harness.report.broken_rules import get_broken_rule
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.canvas import (
@@ -87,7 +88,7 @@ _PERIOD_STYLE = ShapeStyle(get_fault_color("pause"))
 _OUTCOME_MEANINGS = {
     OK: "succeeded (✓), or returned a value (→)",
     INFO: "no answer (?): may take effect at any later time",
-    FAIL: "refused or failed (✗): changed nothing",
+    FAIL: "refused or failed (✗): must have changed nothing",
 }
 
 
@@ -148,16 +149,23 @@ def plot_anomaly(
 
 
 def _add_header(sketch: Sketch, title: str, anomaly: Anomaly) -> float:
-    """Add the title and the description, and return where the next part may begin."""
+    """Add the title, the description and the broken rule, and return the y coordinate below."""
     width = WIDTH - 2 * _MARGIN
     bottom = sketch.add_paragraph(_MARGIN + 13, 17, width - 13, sanitize_line(title), _TITLE_FONT)
     sketch.add_box(Area(_MARGIN, 18, _MARGIN + 5, bottom - 1), ShapeStyle(RED))
     # A description may begin with the label of the wrong operation, which is drawn below that.
     description = anomaly.description.removeprefix(f"{anomaly.violation_label}: ")
+    description = description.replace(anomaly.fault_context, "")  # The timeline shows the faults.
     description = capitalize_sentence(sanitize_line(description))
     if anomaly.proof:  # Its panel has the sentences of the description.
         description = format_violated_level(anomaly)
-    return sketch.add_paragraph(_MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT) + 16
+    bottom = sketch.add_paragraph(_MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT)
+    if rule := get_broken_rule(anomaly):
+        left = sketch.add_text(_MARGIN, bottom + 4, "The rule:", _HEADING_FONT) + 6
+        bottom = sketch.add_paragraph(
+            left, bottom + 4, WIDTH - _MARGIN - left, rule, _DESCRIPTION_FONT
+        )
+    return bottom + 16
 
 
 class _LegendEntry(Struct, frozen=True):

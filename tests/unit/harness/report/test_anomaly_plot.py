@@ -23,6 +23,7 @@ from tests.support.figure_geometry import (
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.checker import Anomaly, ClientPeriod, DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK, observation
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
@@ -215,3 +216,13 @@ def test_session_is_shown_if_processes_share_it(tmp_path: Path, second_session: 
     anomaly = builder.build_anomaly(history, [write, read], read, [], "missed its own write")
     texts = list_texts(draw(tmp_path, history, anomaly))
     assert texts.count("session 0x1") == (2 if second_session == "0x1" else 0)
+
+
+@pytest.mark.slow
+def test_header_states_the_rule_and_leaves_faults_to_the_timeline(tmp_path: Path) -> None:
+    history, anomaly = stale_read_example()
+    context = "; 352 ms after partition [n1] | [n2 n3]"
+    anomaly = replace(anomaly, finding=FindingCode.ELEMENT_STALE.finding(""), fault_context=context)
+    text = " ".join(list_texts(draw(tmp_path, history, anomaly)))
+    assert "The rule: A read must have every element" in text
+    assert "had been acknowledged" in text and "352 ms after" not in text

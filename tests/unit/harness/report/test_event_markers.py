@@ -156,7 +156,12 @@ def test_history_without_events_has_no_marker_legend(tmp_path: Path) -> None:
     ("f", "value", "response", "expected"),
     [
         ("create", ["/a", 0, ""], ["/a", {"czxid": 1}], "create /a 0 → /a"),
-        ("create", ["/a-", 5, "es"], ["/a-7", {"czxid": 1}], "create /a- 5 es → /a-7"),
+        (
+            "create",
+            ["/a-", 5, "es"],
+            ["/a-7", {"czxid": 1}],
+            "create /a- 5 (ephemeral, sequential) → /a-7",
+        ),
         ("setData", ["/a", -1, -1], {"czxid": 1}, "setData /a -1 ✓"),
         ("delete", ["/a", 0], None, "delete /a 0 ✓"),
         ("exists", ["/a", True], {"czxid": 1}, "exists /a watch → there"),

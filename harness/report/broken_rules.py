@@ -1,0 +1,161 @@
+"""State the rule that an anomaly breaks, for readers who do not know the workload or the system.
+
+A code that several consistency models share, such as `real-time-conflict`, has no entry. Its proof
+says which order was required.
+"""
+
+from __future__ import annotations
+
+from weaklink.harness.contracts.checker import Anomaly
+from weaklink.harness.contracts.findings import FindingCode
+
+_RULES: dict[str, tuple[FindingCode, ...]] = {
+    # Registers and versions
+    "A write that is reported as failed must have no effect.": (FindingCode.FAILED_WRITE_VISIBLE,),
+    "A read may return only the initial value, or one that was written to its key.": (
+        FindingCode.UNWRITTEN_VALUE,
+    ),
+    "Reads may be stale, but must never go back to older data.": (FindingCode.NON_MONOTONIC_READ,),
+    "A compare-and-set must succeed exactly if it finds the value that it expects.": (
+        FindingCode.SPURIOUS_CAS_FAILURE,
+        FindingCode.SELF_CONTRADICTION,
+    ),
+    "One version of a key has one value.": (
+        FindingCode.VERSION_CONFLICT,
+        FindingCode.REVISION_REUSED,
+    ),
+    "Each update must start from the result of the update before it.": (FindingCode.LOST_UPDATE,),
+    # Sets, queues and counters
+    "What the system has acknowledged must stay until a client removes it.": (
+        FindingCode.ELEMENT_LOST,
+    ),
+    "In the end, every node must have every acknowledged element.": (
+        FindingCode.ELEMENT_MISSING_ON_NODE,
+    ),
+    "A read must have every element that was acknowledged before it began.": (
+        FindingCode.ELEMENT_STALE,
+    ),
+    "Each request may add its own element, once, and nothing else.": (
+        FindingCode.ELEMENT_DUPLICATED,
+        FindingCode.ELEMENT_UNEXPECTED,
+    ),
+    "An item that was added once may be taken only once.": (FindingCode.DUPLICATE_DELIVERY,),
+    "A client may find nothing only if there was no item at some moment of its request.": (
+        FindingCode.FALSE_EMPTY,
+    ),
+    "A counter must count each acknowledged request once, and each unanswered one at most once.": (
+        FindingCode.COUNTER_TOO_LOW,
+        FindingCode.COUNTER_TOO_HIGH,
+        FindingCode.WRONG_FINAL_SUM,
+    ),
+    # Locks and recipes
+    "Only one client may hold a lock at a time.": (FindingCode.TWO_LOCK_HOLDERS,),
+    "Once another client has the lock, the former holder's writes must be refused.": (
+        FindingCode.STALE_HOLDER_WRITE,
+    ),
+    "A holder of the lock writes one value to several znodes. The next holder must find all "
+    "of that update or none, even if the writer crashed.": (FindingCode.PARTIAL_UPDATE_VISIBLE,),
+    "Each turn must get a higher token than all turns before it.": (
+        FindingCode.TOKEN_REUSED,
+        FindingCode.TOKEN_NOT_INCREASING,
+        FindingCode.OLDER_LEADER_ELECTED,
+    ),
+    "A client may act as the leader only in the session in which it was elected.": (
+        FindingCode.LEADER_OUTLIVED_SESSION,
+    ),
+    "A configuration has several parts. A client's read must return one complete "
+    "configuration, and start again if that changes meanwhile.": (
+        FindingCode.CONFIG_MIXED,
+        FindingCode.CONFIG_NOT_READY,
+    ),
+    "No client may pass the barrier before all participants have arrived.": (
+        FindingCode.BARRIER_ENTERED_EARLY,
+    ),
+    "No client may go on from a round before all participants have finished it.": (
+        FindingCode.BARRIER_LEFT_EARLY,
+        FindingCode.BARRIER_ROUNDS_OVERLAP,
+    ),
+    # ZooKeeper
+    "A session's request must be answered from a state that has its earlier writes, to any "
+    "znode.": (FindingCode.OWN_WRITE_MISSED,),
+    "After a sync, a session must see every write that was acknowledged before the sync began.": (
+        FindingCode.STALE_SYNC,
+        FindingCode.STALE_READ_AFTER_SYNC,
+    ),
+    "A session must never see an older state than before, through any server.": (
+        FindingCode.NON_MONOTONIC_AFTER_MOVE,
+        FindingCode.NON_MONOTONIC_SYNC,
+        FindingCode.STATE_OLDER_THAN_SESSION,
+    ),
+    "Every change, including the close of a session, must get a new position in the log, "
+    "after that of all requests that were answered before it began.": (
+        FindingCode.WRITES_REORDERED,
+    ),
+    "A session's requests must take effect in the order in which it sent them.": (
+        FindingCode.SESSION_WRITES_REORDERED,
+        FindingCode.SESSION_WRITE_SKIPPED,
+    ),
+    "Each change has its own position in the log.": (
+        FindingCode.ZXID_REUSED,
+        FindingCode.LOG_ZXID_REUSED,
+    ),
+    "An acknowledged write must stay in the log, at the position that its answer named.": (
+        FindingCode.ACKNOWLEDGED_WRITE_LOST,
+    ),
+    "An answer must match the committed log, up to the position that the answer names.": (
+        FindingCode.UNCOMMITTED_READ,
+        FindingCode.REPLY_DIFFERS_FROM_LOG,
+    ),
+    "All servers must commit the same change at each position of the log.": (
+        FindingCode.LOGS_DIVERGED,
+    ),
+    "The steps of a multi must take effect together, or not at all.": (
+        FindingCode.MULTI_NOT_ATOMIC,
+    ),
+    "A sequential znode gets the next number of its parent, which never repeats a number.": (
+        FindingCode.SEQUENCE_NUMBER_REUSED,
+        FindingCode.SEQUENCE_NUMBER_WRONG,
+    ),
+    "A session may expire only after the servers have not heard from it for its timeout.": (
+        FindingCode.SESSION_EXPIRED_EARLY,
+    ),
+    "When a session ends, its requests, watches and ephemeral znodes end with it.": (
+        FindingCode.REQUEST_AFTER_SESSION_END,
+        FindingCode.EPHEMERAL_OUTLIVED_SESSION,
+        FindingCode.WATCH_EVENT_AFTER_SESSION_END,
+    ),
+    "A session that watches a znode must be notified before any answer that includes the "
+    "change, even if it has moved to another server.": (
+        FindingCode.WATCH_EVENT_LATE,
+        FindingCode.WATCH_EVENT_LOST,
+    ),
+    "Each watch causes at most one notification, which names the next change of its znode.": (
+        FindingCode.WATCH_EVENT_DUPLICATED,
+        FindingCode.WATCH_EVENT_UNREQUESTED,
+        FindingCode.WATCH_EVENT_WRONG,
+        FindingCode.WATCH_EVENT_WITHOUT_CHANGE,
+    ),
+    "Notifications must arrive in the order of their changes.": (
+        FindingCode.WATCH_EVENTS_REORDERED,
+    ),
+    # Jepsen's workloads
+    "Transfers only move money, so every read of all accounts must find the initial total.": (
+        FindingCode.BANK_WRONG_TOTAL,
+    ),
+    "A transfer must fail if the account has too little money.": (
+        FindingCode.BANK_NEGATIVE_BALANCE,
+    ),
+    "Writes are never undone. A read may be stale, but if it sees a write, it must see all "
+    "that were acknowledged before that one began.": (FindingCode.EARLIER_WRITE_MISSING,),
+    "All readers must agree on the order of two writes, even to different keys.": (
+        FindingCode.LONG_FORK,
+    ),
+    "Each transaction looks for the key in two tables, and inserts it into one only if both "
+    "lack it. At most one may succeed.": (FindingCode.WRITE_SKEW,),
+}
+_RULE_BY_CODE = {code.value: rule for rule, codes in _RULES.items() for code in codes}
+
+
+def get_broken_rule(anomaly: Anomaly) -> str:
+    """Return the rule as one or two sentences, or "" if the anomaly's code has no single rule."""
+    return _RULE_BY_CODE.get(anomaly.finding.code, "") if anomaly.finding else ""
