@@ -467,7 +467,12 @@ def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
         proof = vocab.start_proof(first, second)
         proof.add_log_order(first, second)
         add_token_order(proof, second, first)
-        yield proof.build(vocab.two_holders_rule, message)
+        proof.notes.append(
+            "A token is the zxid at which a client joined the line. The lock belongs to the first "
+            f"client in line, and {proof.name(second)} was ahead of {proof.name(first)} throughout."
+        )
+        headline = "a client took the lock while another was ahead of it in line (mutual exclusion)"
+        yield proof.build(replace(vocab.two_holders_rule, headline=headline), message)
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:

@@ -229,6 +229,11 @@ def _find_unexpected_items(
             _add_delivery(proof, put, take)
         elif put.is_ok and _item_number(put) != _item_number(take):
             reason = f"though {format_process(put)} had put it as item {_item_number(put)}"
+            proof.notes.append(
+                f"Only {proof.name(put)} put {_item_value(take)}, as item {_item_number(put)}, and "
+                f"an item keeps its number. Item {_item_number(take)} is therefore a second copy, "
+                "which no request asked for."
+            )
         elif put.is_ok and 0 < call_zxid(take) <= call_zxid(put):
             reason = (
                 f"{format_at_zxid(take)}, though {format_process(put)} put it only "

@@ -25,6 +25,8 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
         FindingCode.REVISION_REUSED,
     ),
     "Each update must start from the result of the update before it.": (FindingCode.LOST_UPDATE,),
+    "A read may lag behind the acknowledged writes, but only by as many "
+    "versions as the plan allows.": (FindingCode.TOO_MANY_VERSIONS_BEHIND,),
     # Sets, queues and counters
     "What the system has acknowledged must stay until a client removes it.": (
         FindingCode.ELEMENT_LOST,
@@ -74,6 +76,9 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     "No client may go on from a round before all participants have finished it.": (
         FindingCode.BARRIER_LEFT_EARLY,
         FindingCode.BARRIER_ROUNDS_OVERLAP,
+    ),
+    "While no fault is active, a waiting client must get its turn in time.": (
+        FindingCode.NO_PROGRESS,
     ),
     # ZooKeeper
     "A session's request must be answered from a state that has its earlier writes, to any "
@@ -139,6 +144,7 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
         FindingCode.WATCH_EVENTS_REORDERED,
     ),
     # Jepsen's workloads
+    "A client must read its own latest write, through any node.": (FindingCode.CAUSAL_WRONG_VALUE,),
     "Transfers only move money, so every read of all accounts must find the initial total.": (
         FindingCode.BANK_WRONG_TOTAL,
     ),

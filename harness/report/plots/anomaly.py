@@ -387,7 +387,9 @@ class _AnomalyTimeline:
             entries.append(_LegendEntry(meaning, style, IntervalShape.BAR))
         if self._faults:
             style = ShapeStyle(_FAULT_TINT)
-            entries.append(_LegendEntry("a fault was active", style, IntervalShape.BAR))
+            entries.append(
+                _LegendEntry("a fault was active, or was being healed", style, IntervalShape.BAR)
+            )
         if self._events:
             meaning = "an event that the client was told of"
             entries.append(_LegendEntry(meaning, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT))
