@@ -41,11 +41,16 @@ class ProofBuilder:
         self._position_noun = position_noun
         self._edges: list[DependencyEdge] = []
         self._position_labels: dict[int, str] = {}
+        self._session_labels: dict[int, str] = {}
 
     @property
     def has_cycle(self) -> bool:
         """Whether any edge has been added."""
         return bool(self._edges)
+
+    def has_call(self, call: Call) -> bool:
+        """Return whether an operation is part of this proof."""
+        return call.invoke.index in self._names
 
     def name(self, call: Call) -> str:
         """Return the letter of an operation in the plot."""
@@ -63,6 +68,12 @@ class ProofBuilder:
             position = call.position
         text = f"{self._position_noun} {format_zxid(position)}"
         self._position_labels[call.invoke.index] = f"{action} at {text}" if action else text
+        return text
+
+    def cite_session(self, call: Call) -> str:
+        """Label an operation with its session instead of a position, and return that label."""
+        text = f"session {call.last_op.session}"
+        self._session_labels[call.invoke.index] = text
         return text
 
     def cite_event(self, event: Op) -> str:
@@ -96,13 +107,17 @@ class ProofBuilder:
         )
         self.add_edge(first, second, self._position_noun, label)
 
-    def note_shared_position(self, first: Call, second: Call) -> None:
-        """State that two operations have the same position in the log, so neither is first."""
+    def note_shared_position(self, first: Call, second: Call, objection: str) -> None:
+        """State that two operations have the same position in the log, so neither is first.
+
+        `objection` says in whole sentences why that is wrong.
+        """
         self.cite_position(first)
         self.notes.append(
             f"{self.name(first)} and {self.name(second)} both took effect at "
             f"{self.cite_position(second)}, so neither came before the other."
         )
+        self.notes.append(objection)
 
     def build(self, rule: ConsistencyRule, message: str, **fields: Any) -> Violation:
         """Return the violation of `rule` that this proof shows. `fields` are its other fields."""
@@ -119,7 +134,7 @@ class ProofBuilder:
             self._related,
             self._edges,
             notes=notes,
-            position_labels=sorted(self._position_labels.items()),
+            position_labels=sorted((self._position_labels | self._session_labels).items()),
             events=self.events,
             **fields,
         )

@@ -374,6 +374,12 @@ def format_process(call: Call) -> str:
     return formatting.format_client(call.invoke)
 
 
+def format_keyed_object(noun: str, call: Call) -> str:
+    """Name the object of a call, as in "queue 3", or "the queue" in a history without keys."""
+    key = call.invoke.key
+    return f"the {noun}" if key is UNSET else f"{noun} {key}"
+
+
 def extend_headline(headline: str, suffix: str) -> str:
     """Append a remark in parentheses to a headline, or merge it with the one that ends it.
 

@@ -175,6 +175,10 @@ def _prove_without_release(first: LockHold, second: LockHold) -> ProofBuilder:
             f"The client of {second_name} had not begun to release the lock when {first_name} "
             "finished."
         )
+    proof.notes.append(
+        f"Whichever came second had to wait for the other's release, yet {first_name} and "
+        f"{second_name} both succeeded."
+    )
     return proof
 
 
@@ -244,6 +248,10 @@ def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
     proof = ProofBuilder(call, earlier)
     if call.result == earlier.result:
         headline = f"two lock holders were given the same number, {call.result} (fencing token)"
+        proof.notes.append(
+            f"{proof.name(earlier)} and {proof.name(call)} began two different turns. Whichever "
+            f"came second needed a higher token than the other, but both got {call.result}."
+        )
     else:
         headline = (
             f"a lock holder was given the number {call.result} after {earlier.result} "

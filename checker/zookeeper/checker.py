@@ -287,6 +287,8 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
                 f"given zxid {shared}, but each write must have a unique zxid"
             )
             proof = RequestProof(second, first)
+            objection = "They are different writes, so each needs a log entry of its own."
+            proof.note_shared_position(first, second, objection)
             yield proof.build(ZXID_REUSED, message, detected_at=last_completion_line(second, first))
 
 
@@ -337,6 +339,12 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
             f"{format_request_origin(first)} "
         )
         message += f"at zxid {first_at}, though that request {ended} {gap} this write was called"
+    if first.kind == SYNC and later.kind == SYNC:
+        headline = "a request to catch up reached an older state than an earlier one (stale sync)"
+        rule = replace(rule, headline=headline)
+    elif first.kind == SYNC:
+        headline = "a write was ordered before a sync that had already finished (real-time order)"
+        rule = replace(rule, headline=headline)
     proof = RequestProof(later, first)
     proof.add_real_time(first, later)
     proof.add_zxid_order(later, first)
@@ -436,6 +444,11 @@ def _explain_older_than_session(
         proof.add_edge(req, opened, "zxid", label)
     else:
         proof.notes += index.log.format_entries(session_zxid)
+        proof.notes.append(
+            f"{proof.name(req)} was sent in session {req.session}, which exists only from zxid "
+            f"{format_zxid(session_zxid)} on. Its reply must name that zxid or a later one, but "
+            f"names {format_zxid(req.position)}."
+        )
     message += f"zxid {format_zxid(session_zxid)}"
     return proof.build(rule, message, fields={"operation": op_class})
 
@@ -493,6 +506,12 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
     )
     if req.kind == WRITE:
         rule = SESSION_WRITES_REORDERED
+        if newest.kind != WRITE:
+            headline = (
+                f"a client's write was ordered before its earlier {_operation_class(newest)} "
+                "(FIFO client order)"
+            )
+            rule = replace(rule, headline=headline)
         message = f"{format_request_origin(req)} was committed at zxid {at}, {contrast}"
     else:
         rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
@@ -509,7 +528,10 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
             rule = OWN_WRITE_MISSED
     proof = RequestProof(req, newest)
     if req.position == newest.position and newest.kind == WRITE:
-        proof.note_shared_position(newest, req)
+        objection = (
+            f"{proof.format_session_order(newest, req)} So {proof.name(req)} needs a higher zxid."
+        )
+        proof.note_shared_position(newest, req, objection)
     else:
         proof.add_session_order(newest, req)
         proof.add_zxid_order(req, newest)

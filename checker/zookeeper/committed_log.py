@@ -60,12 +60,17 @@ class CommittedEntry(Struct, frozen=True, gc=False):
 
     @property
     def description(self) -> str:
-        """The entry as text, such as "setData /a 5 -1, request 7 of session 3"."""
+        """The entry as text, such as "setData /a 5, request 7 of session 3"."""
         parts = self.value if is_list(self.value) else [self.value]
         if self.type == "multi":
             args = ", ".join(" ".join(str(part) for part in sub_op[:2]) for sub_op in parts)
         elif isinstance(self.value, Mapping):
             args = " ".join(f"{name} {value}" for name, value in self.value.items())
+        elif self.type in ("setData", "delete") and has_valid_args(self.type, self.value):
+            *arguments, version = parts
+            args = " ".join(str(part) for part in arguments if part not in (None, ""))
+            if version != -1:
+                args += f" (if at version {version})"
         else:
             args = " ".join(str(part) for part in parts if part not in (None, ""))
         session_text = ""

@@ -13,10 +13,12 @@ explains it.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Hashable, Iterable, Iterator, Sequence
-from functools import cached_property
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import cached_property, partial
 from operator import itemgetter
 from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import as_int, call_zxid, index_max_before, is_list
 from weaklink.checker.base.violation import ConsistencyRule, Violation
@@ -122,7 +124,6 @@ class LogReplayChecker:
         self._multis: dict[int, CommittedEntry] = {}  # By zxid, including rejected ones.
         # For each path, the zxid of the last rejected multi that named it.
         self._rejected_multi_by_path: dict[str, int] = {}
-        self._has_adopted_path = False  # Whether the replay has followed a wrong sequence number.
         self._first_creations: dict[str | None, int] = {}  # The zxid, by the path in the reply.
         self._uncommitted: set[int] = set()  # Uncommitted zxids that are already reported.
         self._last_by_session = {
@@ -210,7 +211,8 @@ class LogReplayChecker:
     def _adopt_created_path(self, entry: CommittedEntry, actual: str | None, expected: str) -> None:
         """Move a new znode to the path in the reply, so that later requests can find it there."""
         if actual and actual != expected and is_valid_path(actual):
-            self._has_adopted_path = True
+            if self._tree.first_misnumbered_zxid is None:
+                self._tree.first_misnumbered_zxid = entry.position
             self._tree.force_create(actual, self._tree.znodes[expected])
             self._tree.remove_subtree(expected)
             self._tree.last_modified[actual] = entry.position, entry.type
@@ -230,7 +232,15 @@ class LogReplayChecker:
                     f"{format_zxid(position)}, which is not in the log"
                 )
                 proof = RequestProof(req)
+                proof.notes.append(
+                    f"{proof.name(req)} was answered from the state after the change at zxid "
+                    f"{format_zxid(position)}, so the servers' final log must have that change."
+                )
                 proof.notes += self._log.format_entries(position)
+                proof.notes.append(
+                    f"So that change was discarded, and {proof.name(req)} saw a state that was "
+                    "never committed."
+                )
                 yield proof.build(UNCOMMITTED_READ, message)
             return
         self._uncertain.advance_to(self._log.order_index(position))
@@ -277,6 +287,10 @@ class LogReplayChecker:
         proof = RequestProof(req)
         proof.notes.append(f"{proof.name(req)} belongs to session {req.session}.")
         proof.notes += self._log.format_entries(close_zxid)
+        proof.notes.append(
+            f"From zxid {format_zxid(close_zxid)} on, that session's requests must be refused. "
+            f"{proof.name(req)} was served at zxid {format_zxid(req.position)}."
+        )
         if event := self._index.find_session_event(req.session, "expired"):
             proof.events.append(event)
         return proof
@@ -309,6 +323,8 @@ class LogReplayChecker:
         rule = REPLY_DIFFERS
         reason = ""
         causes = self._find_last_changes(req, difference)
+        # Returns the sentences that say what the rule requires here, with the proof's letters.
+        state_premise: Callable[[RequestProof], list[str]] | None = None
 
         if difference.kind == reply_diff.SEQUENCE_NUMBER:
             rule = SEQUENCE_NUMBER_WRONG
@@ -317,22 +333,32 @@ class LogReplayChecker:
             if created in touched and (changed_at := touched[created][0]) < position:
                 rule = SEQUENCE_NUMBER_REUSED
                 # The last change may be the znode's deletion.
-                created_at = min(changed_at, self._first_creations.get(created, changed_at))
+                last_creation = self._find_last_change(created, (CREATED,)) or changed_at
+                created_at = min(last_creation, self._first_creations.get(created, changed_at))
                 causes = [created_at]
                 reason = f": {created} had already been created at zxid {format_zxid(created_at)}"
+                state_premise = partial(self._describe_reused_name, req, created_at)
         elif path := self._find_outlived_ephemeral(difference):
             rule = EPHEMERAL_OUTLIVED_SESSION
-            causes = [self._find_last_change(path, (CREATED,)), touched[path][0]]
-            ended = format_zxid(touched[path][0])
+            created_at = self._find_last_change(path, (CREATED,))
+            ended_at = touched[path][0]
+            causes = [created_at, ended_at]
+            ended = format_zxid(ended_at)
             reason = f": {path} was ephemeral, and its session had ended at zxid {ended}"
+            state_premise = partial(self._describe_ephemeral, path, created_at, ended_at)
         elif multi := self._find_partial_multi(req, difference):
             rule = MULTI_NOT_ATOMIC
-            causes = [multi.position]
-            status = "must be atomic" if multi.error is None else "had been rejected"
+            causes = [multi.position, *causes]
+            status = "must be atomic"
+            if multi.error is not None:
+                status = "had been rejected"
+                headline = "a step of a rejected transaction took effect (atomic multi)"
+                rule = replace(rule, headline=headline)
             reason = (
                 f": the multi at zxid {format_zxid(multi.position)}, which {status}, was partly "
                 "applied"
             )
+            state_premise = partial(self._describe_multi, req, multi, difference)
         elif (last := max(changed, default=0)) not in (0, position):
             reason = f"; the znode had last changed at zxid {format_zxid(last)}"
 
@@ -343,10 +369,88 @@ class LogReplayChecker:
             f"{format_zxid(position)}{reason}{origin}"
         )
         proof = self._prove_difference(req, causes, source)
-        if not proof.has_cycle:
-            for path in _select_paths(difference)[:MAX_SHOWN_CAUSES]:
-                proof.notes.append(self._describe_znode(path, req, difference))
+        if proof.has_cycle:
+            return proof.build(rule, message)
+        if state_premise:
+            proof.notes += state_premise(proof)
+        if rule is not SEQUENCE_NUMBER_REUSED:  # The two equal names need no replay.
+            proof.notes += self._compare_with_replay(proof, req, difference)
+        if source:
+            proof.notes.append(
+                f"Of all requests in the history, only {proof.name(source)} tried to write the "
+                f"value that {proof.name(req)} saw."
+            )
         return proof.build(rule, message)
+
+    def _name_update(self, proof: RequestProof, zxid: int) -> str:
+        """Name the update at a zxid, as in "A at zxid 1:5" or "the log entry at zxid 1:5"."""
+        entry = self._log.entry_at(zxid)
+        write = self._find_request(entry) if entry else self._write_by_zxid.get(zxid)
+        name = proof.name(write) if write and proof.has_call(write) else "the log entry"
+        return f"{name} at zxid {format_zxid(zxid)}"
+
+    def _describe_reused_name(
+        self, req: ZooKeeperCall, created_at: int, proof: RequestProof
+    ) -> list[str]:
+        return [
+            f"The name {created_path(req.result)} had already been given out, by "
+            f"{self._name_update(proof, created_at)}.",
+            f"The parent's counter only grows, even if children are deleted. So {proof.name(req)} "
+            "needed a new number, but it got the same one again.",
+        ]
+
+    def _describe_ephemeral(
+        self, path: str, created_at: int, ended_at: int, proof: RequestProof
+    ) -> list[str]:
+        creation = f", created by {self._name_update(proof, created_at)}," if created_at else ""
+        return [
+            f"The znode {path}{creation} is ephemeral: it lasts only as long as its creator's "
+            f"session. That session was ended by {self._name_update(proof, ended_at)}."
+        ]
+
+    def _describe_multi(
+        self,
+        req: ZooKeeperCall,
+        multi: CommittedEntry,
+        difference: ReplyDifference,
+        proof: RequestProof,
+    ) -> list[str]:
+        subject = f"The multi ({self._name_update(proof, multi.position)})"
+        if multi.error is not None:
+            sentences = [f"{subject} was rejected, so none of its steps may take effect."]
+        elif code := self._tree.rejections.get(multi.position):
+            sentences = [
+                f"{subject} has a step that must fail ({code}), so none of them may take effect."
+            ]
+        else:
+            sentences = [f"{subject} must apply all its steps at that zxid, and none before."]
+        if multi.position in difference.zxids:
+            sentences.append(
+                f"The metadata in the reply to {proof.name(req)} records a change at that zxid."
+            )
+        return sentences
+
+    def _compare_with_replay(
+        self, proof: RequestProof, req: ZooKeeperCall, difference: ReplyDifference
+    ) -> list[str]:
+        """Say which state `req` had to find, which updates led to it, and how its reply differs."""
+        sentences = []
+        changes = zip(
+            _select_paths(difference), self._find_last_changes(req, difference), strict=True
+        )
+        for path, zxid in list(changes)[:MAX_SHOWN_CAUSES]:
+            sentences.append(self._describe_znode(path, req, difference))
+            if difference.kind == reply_diff.SEQUENCE_NUMBER:
+                counted = "changes" if self._tree.number_by_cversion else "creations"
+                sentences.append(
+                    f"The next sequential child gets the count of {counted} as its number."
+                )
+            elif zxid:
+                sentences.append(f"It was last changed by {self._name_update(proof, zxid)}.")
+        sentences.append(
+            f"{proof.name(req)} must agree with that state, but does not: it {difference.message}."
+        )
+        return sentences
 
     def _describe_znode(self, path: str, req: ZooKeeperCall, difference: ReplyDifference) -> str:
         """Describe the state that `req` should have found at `path`."""
@@ -370,7 +474,7 @@ class LogReplayChecker:
             state = f"holds {format_value(znode.data)}, at version {znode.version}"
         end = "until just before" if req.kind == WRITE else "through"
         replay = f"a correct replay of the log {end} zxid {format_zxid(req.position)}"
-        if self._has_adopted_path:
+        if self._tree.first_misnumbered_zxid is not None:
             replay += " (in which earlier znodes keep the wrong numbers that they got)"
         return f"After {replay}, {path} {state}."
 

@@ -100,6 +100,14 @@ def check_by_search(
     needed = [req for req in index.requests if req.invoke_line in lines]
     proof = RequestProof(culprit, *needed[-MAX_SHOWN_REQUESTS:])
     add_cycle(proof, needed)
+    if not proof.has_cycle:
+        proof.notes.append(
+            "An order must keep each session's requests in sequence, and put each write or sync "
+            "after all requests that finished before it began. The checker tried every such order "
+            f"of the requests involved. In each, the reply to {proof.name(culprit)} or to another "
+            "of them differs from what the writes before it had left."
+        )
+        proof.notes.append("No other write in the history can explain these replies.")
     violation = prepare_for_plot(proof.build(NO_VALID_ORDER, explanation))
     result = result_from_violations(index.history, [violation], data)
     (anomaly,) = result.anomalies

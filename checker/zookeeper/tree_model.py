@@ -90,7 +90,7 @@ class ZnodeTreeModel:
     ) -> None:
         self.znodes = dict(znodes)
         self.last_changes: list[tuple[str, str, Any]] = []
-        self._number_by_cversion = number_by_cversion
+        self.number_by_cversion = number_by_cversion
         self._children: dict[str, list[str]] = {}  # Filled in on creation or first use.
 
     @cached_property
@@ -183,7 +183,7 @@ class ZnodeTreeModel:
             raise _UpdateRejectedError("no-children-for-ephemerals")
         if "s" in flags:
             path += (
-                f"{parent.cversion if self._number_by_cversion else parent.children_created:010d}"
+                f"{parent.cversion if self.number_by_cversion else parent.children_created:010d}"
             )
         if path in self.znodes:
             raise _UpdateRejectedError("node-exists")
@@ -302,12 +302,17 @@ class ReplayTree(ZnodeTreeModel):
         last_modified: For each path, the `(zxid, entry type)` that last created, changed or deleted
             it.
         changes: For each path, the `(zxid, kind)` of all its changes.
+        rejections: The error code of each update that the replay rejected, by zxid.
+        first_misnumbered_zxid: The zxid of the first znode that was moved to the wrong sequence
+            number in its reply, or None. From there on, the tree differs from a correct one.
     """
 
     def __init__(self, *, number_by_cversion: bool = False) -> None:
         super().__init__(number_by_cversion=number_by_cversion)
         self.last_modified: dict[str, tuple[int, str]] = {}
         self.changes: dict[str, list[tuple[int, str]]] = defaultdict(list)
+        self.rejections: dict[int, str] = {}
+        self.first_misnumbered_zxid: int | None = None
         self._change_cache: dict[tuple[str, tuple[str, ...]], PathChangeLog] = {}
 
     def changes_for(self, path: str, kinds: tuple[str, ...]) -> PathChangeLog:
@@ -331,6 +336,8 @@ class ReplayTree(ZnodeTreeModel):
         """
         value = str(value) if type_ == "closeSession" else value
         outcome = super().apply(type_, value, zxid, session, time)
+        if outcome.code is not None:
+            self.rejections[zxid] = outcome.code
         for path, change, _ in self.last_changes:
             if change != CHILD:
                 self.last_modified[path] = zxid, type_

@@ -223,12 +223,7 @@ class _SessionWatchChecker:
             if event.position < newest.position:
                 yield self._explain_reordered_events(event, newest)
             if close_zxid is not None and event.position > close_zxid:
-                proof = self._start_event_proof(event)
-                proof.notes += self._log.format_entries(close_zxid) or [
-                    f"Session {self._name} was closed at zxid {format_zxid(close_zxid)}."
-                ]
-                detail = f", though the session had ended at zxid {format_zxid(close_zxid)}"
-                yield self._explain_bad_event(EVENT_AFTER_SESSION_END, proof, event, detail)
+                yield self._explain_event_after_end(event, close_zxid)
             if reply := self._first_reply_since(event.position, event):
                 yield self._explain_late_event(event, reply)
 
@@ -275,8 +270,18 @@ class _SessionWatchChecker:
             return None
         proof = self._start_event_proof(event)
         proof.notes += self._log.format_entries(position)
+        if not happened and (code := self._tree.rejections.get(position)):
+            premise = "After the entries before it"
+            misnumbered = self._tree.first_misnumbered_zxid
+            if misnumbered is not None and misnumbered < position:
+                premise += " (whose znodes keep the wrong numbers that they got)"
+            proof.notes.append(f"{premise}, this one must fail ({code}), and change nothing.")
         actual = " and ".join(map(_event_verb, dict.fromkeys(happened))) or "not touched"
         proof.notes.append(f"At zxid {format_zxid(position)}, {path} was {actual}.")
+        proof.notes.append(
+            "Each notification must name what happened at its zxid. This one says instead that "
+            f"{path} was {_event_verb(event.type)}."
+        )
         if happened:
             detail = f", but the znode was actually {_event_verb(happened[0])}"
             return self._explain_bad_event(EVENT_WRONG, proof, event, detail)
@@ -338,14 +343,39 @@ class _SessionWatchChecker:
             proof.cite_event(self._to_op(event))
             proof.notes.append(
                 f"Each watch asks for one event. The session set no other watch on {event.path} "
-                f"between {proof.name(watch)} and the second event."
+                f"between {proof.name(watch)} and the second event, which must therefore not "
+                "have been sent."
             )
             detail = f", though the watch set by {format_request_origin(watch)} had already fired"
             return self._explain_bad_event(EVENT_DUPLICATED, proof, event, detail)
         proof = self._start_event_proof(event)
-        proof.notes.append(f"The session had set no watch for this change of {event.path}.")
+        proof.notes.append(
+            f"Session {self._name} had set no watch for this change of {event.path}. Only a "
+            "watch may cause a notification, so it should have got none."
+        )
         detail = ", though the session had set no such watch"
         return self._explain_bad_event(EVENT_UNREQUESTED, proof, event, detail)
+
+    def _explain_event_after_end(self, event: DeliveredWatchEvent, close_zxid: int) -> Violation:
+        """Build the violation for an event whose change follows the end of its session."""
+        ended = format_zxid(close_zxid)
+        close = self._parent.index.write_by_zxid.get(close_zxid)
+        if close and close.f == "close" and close.session == self._name:
+            proof = self._start_event_proof(event, close)
+            proof.notes.append(
+                f"Session {self._name} was closed by {proof.name(close)}, at zxid {ended}."
+            )
+        else:
+            proof = self._start_event_proof(event)
+            proof.notes += self._log.format_entries(close_zxid) or [
+                f"Session {self._name} was closed at zxid {ended}."
+            ]
+        proof.notes.append(
+            "Its watches ended with it, so it must not be notified of any later change. It was "
+            f"notified of one at zxid {format_zxid(event.position)}."
+        )
+        detail = f", though the session had ended at zxid {ended}"
+        return self._explain_bad_event(EVENT_AFTER_SESSION_END, proof, event, detail)
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
         """Build the violation for a watch event that was delivered too late.
@@ -493,12 +523,14 @@ class _SessionWatchChecker:
         ]
         return len({node, *(req.node for req in replies)} - {None}) > 1
 
-    def _start_event_proof(self, event: DeliveredWatchEvent) -> RequestProof:
+    def _start_event_proof(
+        self, event: DeliveredWatchEvent, *related: ZooKeeperCall
+    ) -> RequestProof:
         """Show a wrong event with the write that caused it, or else the read that asked for it.
 
         If the history has neither, the violation is not plotted.
         """
-        proof = RequestProof(self._find_change(event) or self._find_last_watch(event))
+        proof = RequestProof(self._find_change(event) or self._find_last_watch(event), *related)
         proof.cite_event(self._to_op(event))
         return proof
 

@@ -178,7 +178,10 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
         notes = [
             f"Entry {entry_a.index} of the log of {node_a}: {first}",
             f"Entry {entry_b.index} of the log of {node_b}: {second}",
+            "Both servers had committed this entry, so their copies must be equal. They are not.",
         ]
+        if (entry_a.error is None) != (entry_b.error is None):
+            notes.append("One server applied its entry, and the other rejected its own.")
         yield _make_log_violation(LOGS_DIVERGED, message, (entry_a, entry_b), notes, index)
     for previous, entry in pairwise(log.entries):
         if entry.term < previous.term or entry.position <= previous.position:
@@ -187,18 +190,34 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
                 f"{format_zxid(entry.position)}, but the preceding entry {previous.index} "
                 f"({previous.type}) is at zxid {format_zxid(previous.position)}"
             )
-            yield _make_log_violation(
-                LOG_EPOCH_DECREASED if entry.term < previous.term else LOG_ZXID_REUSED,
-                message,
-                (previous, entry),
-                [
-                    f"Entry {item.index} of the log: {item.description} at zxid "
-                    f"{format_zxid(item.position)}, in epoch {item.term}"
-                    for item in (previous, entry)
-                ],
-                index,
-            )
+            yield _explain_log_regression(previous, entry, message, index)
             break
+
+
+def _explain_log_regression(
+    previous: CommittedEntry, entry: CommittedEntry, message: str, index: ZooKeeperHistoryIndex
+) -> Violation:
+    """Build the violation for an entry whose epoch or zxid cannot follow that of `previous`."""
+    notes = [
+        f"Entry {item.index} of the log: {item.description} at zxid "
+        f"{format_zxid(item.position)}, in epoch {item.term}"
+        for item in (previous, entry)
+    ]
+    if entry.term < previous.term:
+        rule = LOG_EPOCH_DECREASED
+        notes.append(
+            f"Each new leader begins a higher epoch. So entry {entry.index} must be in epoch "
+            f"{previous.term} or later, but it is in epoch {entry.term}."
+        )
+    else:
+        rule = LOG_ZXID_REUSED
+        if entry.position < previous.position:
+            rule = replace(rule, headline="the positions in the log go backward (zxid)")
+        notes.append(
+            f"Entry {entry.index} comes later, so its zxid must be higher than "
+            f"{format_zxid(previous.position)}. It is {format_zxid(entry.position)}."
+        )
+    return _make_log_violation(rule, message, (previous, entry), notes, index)
 
 
 def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
@@ -220,7 +239,12 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
                 f"{format_zxid(req.position)}, but {reason}"
             )
             proof = RequestProof(req)
+            proof.notes.append(
+                f"{proof.name(req)} was acknowledged with zxid {format_zxid(req.position)}, so "
+                "the servers' final log must show it there, as applied."
+            )
             proof.notes += log.format_entries(req.position)
+            proof.notes.append(f"Instead, {reason}.")
             # If a new leader dropped the write, the next fault explains the change of leader.
             lost_write = req if log.is_superseded(req.position) else None
             yield proof.build(ACKNOWLEDGED_WRITE_LOST, message, lost_write=lost_write)
@@ -235,7 +259,13 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
                     f"{applied}"
                 )
                 proof = RequestProof(req)
+                proof.notes.append(
+                    f"{proof.name(req)} was rejected ({req.code}), so it must have changed nothing."
+                )
                 proof.notes += log.format_entries(entry.position)
+                proof.notes.append(
+                    f"That entry is {proof.name(req)}. It records no error, so it was applied."
+                )
                 yield proof.build(FAILED_WRITE_VISIBLE, message)
     if log.is_complete:
         numbered = (req for req in writes if req.session is not None and req.seq)
@@ -322,6 +352,10 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
                 f"The log is complete, and has no entry for {proof.name(req)}. It has one for "
                 f"{proof.name(later)}."
             )
+            proof.notes.append(
+                f"{proof.name(req)} was still pending when {proof.name(later)} was sent. So the "
+                f"servers had to apply {proof.name(req)} first, or else drop both."
+            )
             line = last_completion_line(req, later)
             yield proof.build(SESSION_WRITE_SKIPPED, message, detected_at=line)
 
@@ -386,4 +420,6 @@ def _make_log_violation(
     )
     proof = RequestProof(related[-1] if related else None, *related)
     proof.notes += notes
+    for name in dict.fromkeys(proof.name(req) for req in related):
+        proof.notes.append(f"{name} is the request behind one of these entries.")
     return proof.build(rule, message, detected_at=line)

@@ -47,9 +47,9 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.zookeeper_recipes.lock import find_exempt_spans
 from weaklink.harness.base.durations import format_duration, parse_duration
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, ClientPeriod, Verdict
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.formatting import format_time, format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 
@@ -223,7 +223,10 @@ class DoubleBarrierChecker:
         violations += [violation for round_ in rounds for violation in _find_early_exits(round_)]
         for barrier_rounds in group_by(rounds, lambda round_: value_key(round_.key)).values():
             violations += _find_round_overlaps(barrier_rounds)
-        note = "Each operation shows its [round, participant]."
+        note = (
+            f"This barrier is for participants 1 to {self._size}. Each operation names the "
+            "participant for which its client acts."
+        )
         return result_with_counts(history, add_note(violations, note), data)
 
 
@@ -274,7 +277,10 @@ def _prove_absent_participant(enter: Call, late: Call | None, participant: int) 
     """
     proof = ProofBuilder(enter, late)
     if late is None:
-        proof.notes.append(f"Participant {participant} never asked to enter this round.")
+        proof.notes.append(
+            f"Participant {participant} never asked to enter this round. So {proof.name(enter)} "
+            "had to keep waiting, but it succeeded."
+        )
     else:
         proof.add_real_time(enter, late)
         _require_entry(proof, late, enter)
@@ -287,7 +293,10 @@ def _prove_late_entry(enter: Call, start_zxid: int, late: Call) -> ProofBuilder:
     entered = proof.cite_position(late, _entry_zxid(late), "entered")
     passed = proof.cite_position(enter, start_zxid, "passed")
     if late is enter:
-        proof.notes.append(f"{proof.name(enter)} itself entered only at {entered}.")
+        proof.notes.append(
+            f"{proof.name(enter)} itself entered only at {entered}. So not all participants can "
+            f"have been there at {passed}, when it passed the barrier."
+        )
         return proof
     label = (
         f"{proof.name(enter)} passed the barrier at {passed}. {proof.name(late)} entered later, at "
@@ -440,13 +449,14 @@ class BarrierProgressChecker:
         for round_ in rounds:
             for call, span in self._longest_waits(round_):
                 unexcused = subtract_intervals([span], exempt[value_key(round_.key)])
-                idle.append((max(map(interval_length, unexcused), default=0), call, round_))
+                idle.append((max(unexcused, key=interval_length, default=(0, 0)), call, round_))
         if not idle:
             message = "no round was attempted by all participants"
             return CheckResult.unknown(
                 FindingCode.TOO_FEW_OPERATIONS.finding(message), {"longest_ns": 0}
             )
-        longest, call, round_ = max(idle, key=lambda entry: entry[0])
+        (start, end), call, round_ = max(idle, key=lambda entry: interval_length(entry[0]))
+        longest = end - start
         data = {"longest_ns": longest}
         if longest <= self._limit:
             return CheckResult(Verdict.VALID, None, data)
@@ -464,10 +474,24 @@ class BarrierProgressChecker:
             "(liveness)"
         )
         rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
-        fields = {"duration_ns": longest}
-        return result_from_violations(
-            history, [Violation(rule, explanation, call, others, fields=fields)], data
+        proof = ProofBuilder(call, *others)
+        proof.notes.append(
+            f"This barrier has {self._size} participants. By {format_time(start)}, all of them "
+            f"had asked to {call.invoke.f} round {round_.number}, as drawn."
         )
+        proof.notes.append(
+            f"No fault was active in the marked period, so {proof.name(call)} had to succeed "
+            f"within the limit of {format_duration(self._limit)}, by "
+            f"{format_time(start + self._limit)}. It was still waiting at {format_time(end)}."
+        )
+        label = f"waited {format_duration(longest)}, though all had arrived"
+        violation = proof.build(
+            rule,
+            explanation,
+            fields={"duration_ns": longest},
+            client_periods=[ClientPeriod(int(call.invoke.process), start, end, label)],
+        )
+        return result_from_violations(history, [violation], data)
 
     def _longest_waits(self, round_: BarrierRound) -> Iterator[tuple[Call, Interval]]:
         """Yield how long clients waited to enter, and to leave, one round of a double barrier.

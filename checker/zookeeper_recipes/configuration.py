@@ -140,6 +140,11 @@ def _config_number(call: Call) -> int:
     return call.result[0] if call.invoke.f == "read" else as_int(call.invoke.value) or 0
 
 
+def _format_key(call: Call) -> str:
+    """Return " of key 3", or "" in a history without keys."""
+    return "" if call.invoke.key is UNSET else f" of key {call.invoke.key}"
+
+
 def _check_key(calls: Sequence[Call]) -> Iterator[Violation]:
     """Yield violations for reads of one configuration key that are mixed, unwritten or stale.
 
@@ -169,10 +174,17 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
     for value in read.result:
         if as_int(value) is None or (call := writes.get(value)) is None:
             proof = ProofBuilder(read)
-            proof.notes.append(f"No client tried to write configuration {value}.")
+            proof.notes.append(
+                f"No client tried to write configuration {value}. So no read may find that "
+                f"number, but {proof.name(read)} did."
+            )
             reason = "which no client tried to write"
         elif call.is_failed:
             proof = ProofBuilder(read, call)
+            proof.notes.append(
+                f"{proof.name(call)} is the write of configuration {value}. It failed, so no read "
+                f"may find that number, but {proof.name(read)} did."
+            )
             reason = f"which {format_process(call)} had failed to write"
         elif call.invoke.time > read.end_time:
             proof = ProofBuilder(read, call)
@@ -181,9 +193,7 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
             reason = f"which {format_process(call)} wrote only later"
         else:
             continue
-        message = (
-            f"{format_process(read)} read configuration {value} of key {read.invoke.key}, {reason}"
-        )
+        message = f"{format_process(read)} read configuration {value}{_format_key(read)}, {reason}"
         yield proof.build(UNWRITTEN_CONFIG, message)
 
 
@@ -218,13 +228,23 @@ def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
     parts = list(read.result)
     part = parts.index(None) + 1
     message = (
-        f"{format_process(read)} read {formatting.format_value(parts)} of key {read.invoke.key}, "
-        "where part "
-        f"{part} had never been written, so no configuration was ready"
+        f"{format_process(read)} read {formatting.format_value(parts)}{_format_key(read)}, "
+        f"where part {part} had never been written, so no configuration was ready"
     )
     written = [writes[value] for value in parts if as_int(value) in writes]
     written = [call for call in written if not call.is_failed]
-    proof = _prove_partial_read(read, written[0], None) if written else ProofBuilder(read)
+    if written:
+        return _prove_partial_read(read, written[0], None).build(CONFIG_NOT_READY, message)
+    proof = ProofBuilder(read)
+    proof.notes.append(
+        "The writer puts its configuration's number into every part, and only then marks it as "
+        "ready. Readers must wait for that mark, so an empty part (null) is never a valid answer, "
+        "not even before the first write."
+    )
+    proof.notes.append(
+        f"{proof.name(read)} had to return a number in each of its {len(parts)} parts, or not "
+        f"succeed. It succeeded with {parts.count(None)} of them empty."
+    )
     return proof.build(CONFIG_NOT_READY, message)
 
 
@@ -239,7 +259,7 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
     newest = numbers[-1]
     parts = " and ".join(f"{seen.count(number)} from configuration {number}" for number in numbers)
     message = (
-        f"{format_process(read)} read {seen} of key {read.invoke.key}: its {len(seen)} parts "
+        f"{format_process(read)} read {seen}{_format_key(read)}: its {len(seen)} parts "
         f"include {parts}, so {format_process(newest_write)} was writing configuration {newest} "
         "during the read, and the reader did not retry"
     )
@@ -279,8 +299,8 @@ def _explain_stale_read(proof: ProofBuilder, read: Call, earlier: Call, reason: 
     configuration.
     """
     message = (
-        f"{format_process(read)} read configuration {_config_number(read)} of key "
-        f"{read.invoke.key}, though {reason}"
+        f"{format_process(read)} read configuration {_config_number(read)}"
+        f"{_format_key(read)}, though {reason}"
     )
     _add_older_config(proof, read, earlier)
     return proof.build(STALE_CONFIG, message)
@@ -324,8 +344,8 @@ def _check_zxid_order(
             yield _explain_stale_read(proof, read, new, reason)
         elif i < len(ready) and _config_number(write := ready[i]) <= _config_number(read):
             message = (
-                f"{format_process(read)} read configuration {_config_number(read)} of key "
-                f"{read.invoke.key} {format_at_zxid(read)}, though {format_process(write)} made "
+                f"{format_process(read)} read configuration {_config_number(read)}"
+                f"{_format_key(read)} {format_at_zxid(read)}, though {format_process(write)} made "
                 f"configuration {_config_number(write)} ready only {format_at_zxid(write)}"
             )
             proof = ProofBuilder(read, write)

@@ -37,6 +37,7 @@ from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_at_zxid,
+    format_keyed_object,
     format_process,
     result_with_counts,
 )
@@ -126,8 +127,8 @@ def _action_verb(call: Call) -> str:
 def _format_action(call: Call) -> str:
     """Describe a counter read or increment, such as "process 3 read value 5 of counter 0"."""
     return (
-        f"{format_process(call)} {_action_verb(call)} value {_counter_value(call)} of counter "
-        f"{call.invoke.key}"
+        f"{format_process(call)} {_action_verb(call)} value {_counter_value(call)} of "
+        f"{format_keyed_object('counter', call)}"
     )
 
 
@@ -141,9 +142,9 @@ def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
             a, b = sorted(pair, key=call_zxid)
             value = _counter_value(pair[0])
             message = (
-                f"{format_process(a)} and {format_process(b)} both incremented counter "
-                f"{a.invoke.key} to {value}, {format_at_zxid(a)} and {format_at_zxid(b)}: the "
-                "second increment overwrote the first"
+                f"{format_process(a)} and {format_process(b)} both incremented "
+                f"{format_keyed_object('counter', a)} to {value}, {format_at_zxid(a)} and "
+                f"{format_at_zxid(b)}: the second increment overwrote the first"
             )
             proof = ProofBuilder(b, a)
             for source, target in ((a, b), (b, a)):
@@ -183,7 +184,11 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
             )
             proof = ProofBuilder(call, highest)
             if call.position == highest.position:
-                proof.note_shared_position(highest, call)
+                objection = (
+                    f"The counter has one value at each zxid, but {proof.name(highest)} has "
+                    f"{_counter_value(highest)}, and {proof.name(call)} has {_counter_value(call)}."
+                )
+                proof.note_shared_position(highest, call, objection)
             else:
                 proof.add_log_order(highest, call)
                 _add_value_order(proof, call, highest)
@@ -294,4 +299,8 @@ def _explain_extra_increment(
         )
     else:
         proof.notes.append("Nor was there an unanswered increment that could have produced it.")
+    proof.notes.append(
+        f"So the counter could not have reached {value}, yet {proof.name(observer)} returned "
+        f"{_counter_value(observer)}."
+    )
     return proof.build(COUNTER_TOO_HIGH, message)

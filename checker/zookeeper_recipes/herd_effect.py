@@ -84,7 +84,13 @@ class HerdEffectChecker:
             if event.session == worst.last_op.session
             and worst.invoke.time <= event.time <= worst.end_time
         ]
-        notes = []
+        notes = [
+            "Each waiting client should watch only the one ahead of it, and so be woken about "
+            f"once. The check allows a mean of {self._max_wakeups:g} wake-ups for each acquire.",
+            f"The whole run had {wakeups:,} wake-ups for {attempts:,} acquires, a mean of "
+            f"{wakeups / attempts:.2f}. Only the acquire with the most is drawn: A had "
+            f"{_reported_count(worst, 'events')}.",
+        ]
         if len(events) > MAX_SHOWN_WAKEUPS:
             notes.append(f"The first {MAX_SHOWN_WAKEUPS} of its {len(events)} wake-ups are shown.")
         violation = Violation(

@@ -111,7 +111,11 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
         )
         proof = ProofBuilder(second, first)
         if first.position == second.position:
-            proof.note_shared_position(first, second)
+            objection = (
+                f"In that state, only the lower token, {low} of {proof.name(second)}, can have "
+                f"been first in line. So {proof.name(first)} had to wait, but it was elected too."
+            )
+            proof.note_shared_position(first, second, objection)
         else:
             proof.add_log_order(first, second)
             lock.add_token_order(proof, second, first)
@@ -136,9 +140,13 @@ def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
             )
             proof = ProofBuilder(call, term.acquire)
             proof.notes.append(
-                f"{proof.name(term.acquire)} ran in session {owner}, and {proof.name(call)} in "
-                f"session {call.last_op.session}. Clients open a new session only once they know "
-                "that the old one has ended."
+                f"{proof.name(term.acquire)} ran in {proof.cite_session(term.acquire)}, and "
+                f"{proof.name(call)} in {proof.cite_session(call)}. Clients open a new session "
+                "only once they know that the old one has ended."
+            )
+            proof.notes.append(
+                f"So the client had to stop leading, and give up {proof.name(call)}. Instead it "
+                f"sent that write with the token from {proof.name(term.acquire)}, and succeeded."
             )
             yield lock.explain_lost_session(proof, term, call, LEADER_OUTLIVED_SESSION, message)
 

@@ -64,7 +64,7 @@ from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.zookeeper_recipes.client_pauses import find_client_pauses
 from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.base.durations import Nanos, format_duration, parse_duration
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, ClientPeriod, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
@@ -365,7 +365,12 @@ def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
                 f"{format_process(a)} and {format_process(b)} were both given the fencing token "
                 f"{token}, but each token must be unique"
             )
-            yield Violation(TOKEN_REUSED, message, b, (a,))
+            proof = ProofBuilder(b, a)
+            proof.notes.append(
+                f"{proof.name(a)} and {proof.name(b)} began two different turns. Whichever came "
+                f"second needed a higher token than the other, but both got {token}."
+            )
+            yield proof.build(TOKEN_REUSED, message)
 
 
 def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
@@ -426,7 +431,11 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
             f"{vocab.held_phrase} at {vocab.format_position(acquire)}"
         )
         proof = vocab.start_proof(acquire, first_acquire)
-        proof.note_shared_position(first_acquire, acquire)
+        objection = (
+            f"One of the two clients had to wait until the other had {vocab.released_phrase}, "
+            f"which takes a new {vocab.position_noun}. Instead both {vocab.held_phrase} at once."
+        )
+        proof.note_shared_position(first_acquire, acquire, objection)
         return proof.build(vocab.two_holders_rule, message)
     message = (
         f"{format_process(acquire)} {vocab.held_phrase} at {vocab.format_position(acquire)}, "
@@ -535,8 +544,7 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
         evidence = [old.acquire, new.acquire]
 
     if earlier.position == write.position:
-        proof.note_shared_position(earlier, write)
-        proof.notes.append(label)
+        proof.note_shared_position(earlier, write, label)
     else:
         proof.add_log_order(earlier, write)
         proof.add_edge(write, earlier, "required", label, evidence)
@@ -639,7 +647,7 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
 def _prove_partial_update(read: Call, writers: Sequence[Call]) -> ProofBuilder:
     """Prove that `read` saw only a part of the last of `writers`, which wrote its values."""
     if not writers:
-        return ProofBuilder(read)
+        return _prove_unequal_parts(read, writers)
     newer = max(writers, key=invocation_order)
     new_value = newer.invoke.value
     older = next(
@@ -662,7 +670,7 @@ def _prove_partial_update(read: Call, writers: Sequence[Call]) -> ProofBuilder:
         )
         evidence = [older]
     else:
-        return ProofBuilder(read, *writers)
+        return _prove_unequal_parts(read, writers)
     proof.add_edge(
         newer,
         read,
@@ -671,6 +679,16 @@ def _prove_partial_update(read: Call, writers: Sequence[Call]) -> ProofBuilder:
         f"{new_value} in one.",
     )
     proof.add_edge(read, newer, "rw", label, evidence)
+    return proof
+
+
+def _prove_unequal_parts(read: Call, writers: Sequence[Call]) -> ProofBuilder:
+    """Prove that `read` saw a partial update, without telling which of `writers` came last."""
+    proof = ProofBuilder(read, *writers)
+    proof.notes.append(
+        "Each write gives all znodes the same value. So after any order of whole writes, "
+        f"{proof.name(read)} must find one value in all of them. It found different values."
+    )
     return proof
 
 
@@ -733,7 +751,13 @@ class LockProgressChecker:
         )
         rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
         proof = self._prove_idle_lock(history, call, start, end)
-        violation = proof.build(rule, message, fields={"duration_ns": end - start})
+        label = f"{self._vocab.no_progress} for {format_duration(end - start)}"
+        violation = proof.build(
+            rule,
+            message,
+            fields={"duration_ns": end - start},
+            client_periods=[ClientPeriod(int(call.invoke.process), start, end, label)],
+        )
         return result_from_violations(history, [violation], data)
 
     def _prove_idle_lock(
@@ -749,6 +773,11 @@ class LockProgressChecker:
         proof.notes.append(
             f"No client {self._vocab.held_phrase} from {formatting.format_time(start)} to "
             f"{formatting.format_time(end)}."
+        )
+        proof.notes.append(
+            f"All that time, no fault was active, and {proof.name(waiter)} or a later request was "
+            f"waiting. So one had to succeed within the limit of {format_duration(self._limit)}, "
+            f"but none did for {format_duration(end - start)}."
         )
         return proof
 

@@ -40,6 +40,7 @@ from weaklink.checker.base.violation import (
     Violation,
     add_note,
     format_at_zxid,
+    format_keyed_object,
     format_process,
     result_with_counts,
 )
@@ -134,7 +135,7 @@ def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
             _is_empty_take(call) and call.invoke.time >= last_put_end for call in queue_calls
         ):
             return FindingCode.NO_FINAL_READ.finding(
-                f"queue {queue_calls[0].invoke.key} was not drained"
+                f"{_format_queue(queue_calls[0])} was not drained"
             )
     return None
 
@@ -165,11 +166,15 @@ def _ok_calls_by_zxid(queue_calls: Sequence[Call], f: str) -> list[Call]:
     return sorted(calls, key=lambda call: (call_zxid(call), -_item_sort_key(call)))
 
 
+def _format_queue(call: Call) -> str:
+    return format_keyed_object("queue", call)
+
+
 def _format_action(call: Call) -> str:
     """Describe a put or take, such as "process 3 took item 5 of queue 0 at zxid 1:7"."""
     verb = "put" if call.invoke.f == "put" else "took"
     return (
-        f"{format_process(call)} {verb} item {_item_number(call)} of queue {call.invoke.key} "
+        f"{format_process(call)} {verb} item {_item_number(call)} of {_format_queue(call)} "
         f"{format_at_zxid(call)}"
     )
 
@@ -190,8 +195,8 @@ def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
                 continue
             label = f"{noun} {taken}"
             message = (
-                f"{format_process(a)} and {format_process(b)} both took {label} of queue "
-                f"{b.invoke.key}, "
+                f"{format_process(a)} and {format_process(b)} both took {label} of "
+                f"{_format_queue(b)}, "
             )
             message += f"{format_at_zxid(a)} and {format_at_zxid(b)}"
             proof = ProofBuilder(b, a)
@@ -220,9 +225,16 @@ def _find_unexpected_items(
         proof = ProofBuilder(take, put)
         if put is None:
             reason = "which no client put"
-            proof.notes.append(f"No client tried to put {_item_value(take)} into this queue.")
+            proof.notes.append(
+                f"No client tried to put {_item_value(take)} into this queue. So no take may "
+                f"return it, but {proof.name(take)} did."
+            )
         elif put.is_failed:
             reason = f"though the put by {format_process(put)} had failed"
+            proof.notes.append(
+                f"{proof.name(put)} is the put of {_item_value(take)}. It failed, so no take may "
+                f"return that value, but {proof.name(take)} did."
+            )
         elif put.invoke.time > take.end_time:
             reason = f"which {format_process(put)} put only later"
             proof.add_real_time(take, put)
@@ -255,7 +267,7 @@ def _find_unexpected_items(
             continue
         message = (
             f"{format_process(take)} took {_item_value(take)} as item {_item_number(take)} of "
-            f"queue {take.invoke.key}, "
+            f"{_format_queue(take)}, "
         )
         yield proof.build(UNEXPECTED_ITEM, message + reason)
 
@@ -283,7 +295,8 @@ def _add_delivery(proof: ProofBuilder, put: Call, take: Call) -> None:
 def _add_zxid_order(proof: ProofBuilder, first: Call, second: Call) -> bool:
     """Add the edge from `first` to `second` and return True, unless they share their zxid."""
     if first.position == second.position:
-        proof.note_shared_position(first, second)
+        objection = "Each put or take changes the queue, and needs a log entry of its own."
+        proof.note_shared_position(first, second, objection)
         return False
     proof.add_log_order(first, second)
     return True
@@ -369,7 +382,7 @@ def _find_lost_items(
 def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
     """Build the violation for a take that found the queue empty while an item was present."""
     message = (
-        f"{format_process(empty)} found queue {put.invoke.key} empty {format_at_zxid(empty)}, "
+        f"{format_process(empty)} found {_format_queue(put)} empty {format_at_zxid(empty)}, "
         "though item "
         f"{_item_number(put)} was there from {format_zxid(put.position)}, when "
         f"{format_process(put)} put it, to "
@@ -401,9 +414,9 @@ def _explain_skipped_item(put: Call, take: Call, late_take: Call | None) -> Viol
     else:
         action = f"took the higher-numbered item {_item_number(take)}"
     message = (
-        f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of queue "
-        f"{put.invoke.key} {format_at_zxid(put)}, but {format_process(take)} {action}, and no "
-        f"client had tried to take item {_item_number(put)} by then"
+        f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of "
+        f"{_format_queue(put)} {format_at_zxid(put)}, but {format_process(take)} {action}, and "
+        f"no client had tried to take item {_item_number(put)} by then"
     )
     if late_take is None:
         proof = ProofBuilder(take, put)
@@ -411,6 +424,16 @@ def _explain_skipped_item(put: Call, take: Call, late_take: Call | None) -> Viol
             f"No client had tried to take item {_item_number(put)} when {proof.name(take)} "
             "finished."
         )
+        if _is_empty_take(take):
+            proof.notes.append(
+                f"{proof.name(put)} had put that item before {proof.name(take)} began, so the "
+                f"queue was not empty. Yet {proof.name(take)} found it empty ({EMPTY_QUEUE_ERROR})."
+            )
+        else:
+            proof.notes.append(
+                f"Items are taken in the order of their numbers, so the item of {proof.name(put)} "
+                f"had to go first. Yet {proof.name(take)} {action}."
+            )
     elif _is_empty_take(take):
         proof = ProofBuilder(take, put, late_take)
         proof.add_real_time(take, late_take)

@@ -171,6 +171,9 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
             return PhraseTemplate("send {} to log {}", "send {} to log {}", (message, key))
         case "poll", [["poll"]]:
             return _describe_generic_op(f)
+        case "enter" | "compute" | "leave", [int(round_number), int(participant)]:
+            template = "{} (round {}, participant {})"
+            return PhraseTemplate(template, template, (UnquotedText(f), round_number, participant))
         case "transfer", {"from": source, "to": target, "amount": amount}:
             template = "transfer {} from {} to {}"
             return PhraseTemplate(template, template, (amount, source, target))
@@ -234,18 +237,22 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
     """
     preposition = {"create": "with", "setData": "to"}.get(f)
     data, options = (rest[:1], rest[1:]) if preposition else ([], rest)
-    options = [
-        "watch" if option is True else option for option in options if option not in (-1, "", None)
-    ]
-    if f == "create":
-        options = [_CREATE_FLAGS.get(str(option), option) for option in options]
-    row = _describe_generic_op(
-        f, UnquotedText(path), *data, *(option for option in options if option is not False)
-    )
-    long = "{} {}"
+    long = short = "{} {}"
     if data and data[0] is not None:
         long += f" {preposition} {{}}"
-    return PhraseTemplate(long, row.short, row.values)
+        # A label drops the quotes of a string, without which data could be taken for a part of it.
+        needs_quotes = isinstance(data[0], str) and data[0] != ""
+        short += f' {preposition} "{{}}"' if needs_quotes else f" {preposition} {{}}"
+    values = [UnquotedText(f), UnquotedText(path), *(item for item in data if item is not None)]
+    for option in options:
+        if option is True:
+            short += " (sets a watch)"
+        elif f == "create" and str(option) in _CREATE_FLAGS:
+            short += f" {_CREATE_FLAGS[str(option)]}"
+        elif option is not False and option not in (-1, "", None):
+            short += " (if at version {})" if type(option) is int else " {}"
+            values.append(option)
+    return PhraseTemplate(long, short, values)
 
 
 def is_acknowledgment(call: Call) -> bool:
@@ -297,7 +304,7 @@ def _summarize_result(call: Call, result: Any) -> Any:
             return pluralize(sum(map(len, polled)), "message")
     names = set(result) if isinstance(result, Mapping) else set()
     if f == "multi" or "czxid" in names:
-        return "there" if f == "exists" else UNSET
+        return "found it" if f == "exists" else UNSET
     if f not in QUERY_OPS and names & {"token", "requests", "deleted"}:
         return (
             f"token {format_zxid(result['token'])}" if type(result.get("token")) is int else UNSET

@@ -52,6 +52,10 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     ),
     # Locks and recipes
     "Only one client may hold a lock at a time.": (FindingCode.TWO_LOCK_HOLDERS,),
+    "Only one client may be the leader at a time.": (FindingCode.TWO_LEADERS,),
+    "The release of a scalable lock must wake only the next client in line.": (
+        FindingCode.HERD_EFFECT,
+    ),
     "Once another client has the lock, the former holder's writes must be refused.": (
         FindingCode.STALE_HOLDER_WRITE,
     ),
@@ -90,8 +94,9 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     "A session must never see an older state than before, through any server.": (
         FindingCode.NON_MONOTONIC_AFTER_MOVE,
         FindingCode.NON_MONOTONIC_SYNC,
-        FindingCode.STATE_OLDER_THAN_SESSION,
     ),
+    "Opening a session is an entry in the log. Each of the session's requests must be answered "
+    "from a state that has this entry.": (FindingCode.STATE_OLDER_THAN_SESSION,),
     "Every change, including the close of a session, must get a new position in the log, "
     "after that of all requests that were answered before it began.": (
         FindingCode.WRITES_REORDERED,
@@ -100,9 +105,12 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
         FindingCode.SESSION_WRITES_REORDERED,
         FindingCode.SESSION_WRITE_SKIPPED,
     ),
-    "Each change has its own position in the log.": (
+    "Each change has its own position in the log, higher than that of the change before it.": (
         FindingCode.ZXID_REUSED,
         FindingCode.LOG_ZXID_REUSED,
+    ),
+    "Once the log has an entry of a newer leader, no entry of an older leader may follow.": (
+        FindingCode.LOG_EPOCH_DECREASED,
     ),
     "An acknowledged write must stay in the log, at the position that its answer named.": (
         FindingCode.ACKNOWLEDGED_WRITE_LOST,

@@ -24,6 +24,7 @@ def find_false_notes(drawing: AnomalyDrawing, history: History) -> list[str]:
     claims: dict[str, Callable[..., bool]] = {
         rf"The log at zxid {ZXID}: (\w+)": facts.has_log_entry,
         rf"replay of the log ([\w ]+) zxid {ZXID}, (/\S*) (.*)\.$": facts.has_state,
+        r"After the entries before it, this one must fail": facts.changes_nothing,
         r"has no entry for (\w)\. It has one for (\w)": facts.logs_only_second,
         r"set no other watch on (\S+) between (\w) and": facts.has_no_later_watch,
         r"had set no watch for this change of (\S+)\.": facts.has_no_watch,
@@ -81,6 +82,13 @@ class _HistoryFacts:
             f"has had {cversion} changes to its children (cversion), of which {creations} were "
             "creations",
         )
+
+    def changes_nothing(self) -> bool:
+        """Return whether the log's entry at the drawn event's zxid leaves the tree as it is."""
+        zxid = self._drawing.events[-1].zxid or 0
+        log: list[Any] = max((node.log for node in self._history.node_states.values()), key=len)
+        before = _replay([entry for entry in log if entry["position"] < zxid])
+        return before == _replay([entry for entry in log if entry["position"] <= zxid])
 
     def logs_only_second(self, first: str, second: str) -> bool:
         logged = {(entry["session"], entry["seq"]) for entry in self._log}

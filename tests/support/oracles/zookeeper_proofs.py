@@ -336,10 +336,19 @@ def _sets_watch(op: DrawnItem, session: Any, path: str) -> bool:
 
 def _has_wrong_event(drawing: AnomalyDrawing) -> bool:
     events = select(drawing.events, "watch")
-    if len(drawing.ops) != 1 or not events:
+    if not events:
         return False
-    (op,) = drawing.ops
     event = events[-1]
+    # A request that ended the notified session before the change.
+    closes = [
+        op
+        for op in select(drawing.ops, "close")
+        if op.session == event.session and is_below(op, event)
+    ]
+    others = [op for op in drawing.ops if op not in closes]
+    if len(others) != 1 or len(closes) > 1 or (closes and len(events) > 1):
+        return False
+    (op,) = others
     kind, path = event.argument
     is_watch = _sets_watch(op, event.session, path) and is_below(op, event)
     if len(events) == 2:
@@ -348,6 +357,8 @@ def _has_wrong_event(drawing: AnomalyDrawing) -> bool:
         return is_watch and is_repeated and is_below(op, events[0]) and bool(is_only)
     if not is_watch and not (op.zxid == event.zxid and _may_change(op, path)):
         return False
+    if closes:
+        return True
     if drawing.find_note(f"had set no watch for this change of {path}\\."):
         return not is_watch
     if (event.zxid or 0) > _find_session_end(drawing, event.session)[0]:

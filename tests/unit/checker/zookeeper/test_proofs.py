@@ -69,6 +69,8 @@ def confirm_proofs(history: History) -> list[tuple[str, AnomalyDrawing]]:
         assert not find_flaws(drawing, ZooKeeperRules()), drawing
         assert not find_false_notes(drawing, history), drawing
         assert {edge.kind for edge in anomaly.edges} <= set(EDGE_KINDS)
+        # Without a cycle, the notes must argue, and not only explain what a zxid is.
+        assert anomaly.edges or any(not note.startswith("Each zxid") for note in anomaly.notes)
         assert anomaly.finding and anomaly.headline.endswith(")")
         proofs.append((anomaly.finding.code, drawing))
     return proofs
@@ -164,6 +166,47 @@ def test_write_after_the_end_of_its_session_shows_that_end(is_closed_by_client: 
     ((code, drawing),) = confirm_proofs(history)
     assert code == "request-after-session-end"
     assert bool(drawing.arrows) == is_closed_by_client
+
+
+def test_event_after_the_end_of_its_session_shows_the_close() -> None:
+    history = history_from_rows(
+        *keyed_op(0, 1, 0, "exists", ["/x", True], None, session="a", seq=1, position=1),
+        *keyed_op(2, 3, 0, "close", session="a", seq=2, position=2),
+        *keyed_op(4, 5, 1, "create", ["/x", 1], ["/x", {}], session="b", seq=1, position=3),
+        (6, "watch", "info", "watch", ["created", "/x"], {"session": "a", "position": 3}),
+    )
+    ((code, drawing),) = confirm_proofs(history)
+    assert code == "watch-event-after-session-end"
+    close, create = drawing.ops
+    assert (close.f, create.f) == ("close", "create")
+    for wrong_close in (replace(close, session="c"), replace(close, zxid=None)):
+        assert find_flaws(replace(drawing, ops=[wrong_close, create]), ZooKeeperRules())
+
+
+def test_event_for_a_write_that_must_fail_says_so() -> None:
+    entry = {"index": 1, "term": 0, "position": 1, "session": "b", "seq": 1}
+    history = history_from_rows(
+        *keyed_op(0, 1, 0, "exists", ["/x", True], None, session="a", seq=1, position=0),
+        (2, "watch", "info", "watch", ["changed", "/x"], {"session": "a", "position": 1}),
+        dumps={
+            "n1": NodeState(
+                [{**entry, "type": "setData", "value": ["/x", 1, -1], "error": None}], None, ""
+            )
+        },
+    )
+    ((code, drawing),) = confirm_proofs(history)
+    assert code == "watch-event-without-change"
+    assert drawing.find_note(r"this one must fail \(no-node\)")
+
+
+def test_write_that_is_ordered_before_a_sync_is_not_called_two_writes() -> None:
+    history = history_from_rows(
+        *keyed_op(0, 1, 0, "sync", "/", session="a", seq=1, position=1),
+        *keyed_op(2, 3, 1, "close", session="b", seq=1, position=1),
+    )
+    headlines = [anomaly.headline for anomaly in find_violations(history).anomalies]
+    assert any(text.startswith("a write was ordered before a sync") for text in headlines)
+    assert not any(text.startswith("two writes") for text in headlines)
 
 
 def test_violation_without_a_request_is_reported_but_draws_no_bystander() -> None:

@@ -8,6 +8,8 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from tests.support.builders.histories import MS
 from tests.support.generators import recipe_histories as plans
@@ -34,6 +36,7 @@ from weaklink.checker.zookeeper_recipes.lock import (
 )
 from weaklink.checker.zookeeper_recipes.queue import QueueRecipeChecker
 from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.history.history import History
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 
@@ -119,6 +122,9 @@ def confirm_proof(subject: ProofSubject, seed: int) -> tuple[str, AnomalyDrawing
     assert not find_false_notes(drawing, history), drawing
     assert {edge.kind for edge in anomaly.edges} <= set(EDGE_KINDS)
     assert anomaly.headline.endswith(")")
+    # Without a cycle, the notes must argue about the drawn operations.
+    names = "|".join(op.name for op in drawing.ops)
+    assert drawing.arrows or drawing.find_note(rf"\b({names})\b"), drawing
     return result.findings[0].code, drawing
 
 
@@ -136,6 +142,18 @@ def test_oracle_accepts_proofs_and_rejects_damaged_ones(name: str, seeds: Seeds)
         for damage, damaged in iter_damaged_drawings(drawing):
             assert find_flaws(damaged, subject.rules), (damage, drawing)
     assert cycle_count > 0
+
+
+@pytest.mark.parametrize("name", ["counter", "configuration", "queue"])
+def test_messages_name_no_key_if_the_history_has_none(name: str, seeds: Seeds) -> None:
+    subject = SUBJECTS[name]
+    messages = []
+    for seed in seeds(30):
+        keyed = plans.generate_changed_history(subject.plan, Random(seed))
+        history = History([replace(op, key=UNSET) for op in keyed.ops])
+        messages.append(subject.checker.check(history, UnlimitedBudget()).message or "")
+    assert any(messages)
+    assert not [message for message in messages if "UNSET" in message]
 
 
 @pytest.mark.slow

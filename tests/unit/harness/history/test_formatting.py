@@ -37,7 +37,13 @@ from weaklink.harness.history.op import Op, fail, info, invoke, ok
         ("exists", "a", False, 'exists "a" returned false', "exists a → false"),
         ("pop", None, None, "pop found nothing", "pop → nothing"),
         ("txn", [["r", "x", None]], [["r", "x", 1]], 'txn (r "x" 1) was committed', "r x 1 ✓"),
-        ("setData", ["/a", 5, 2], None, "setData /a to 5 was acknowledged", "setData /a 5 2 ✓"),
+        (
+            "setData",
+            ["/a", 5, 2],
+            None,
+            "setData /a to 5 was acknowledged",
+            "setData /a to 5 (if at version 2) ✓",
+        ),
         ("delete", ["a", 1], None, 'delete ["a", 1] was acknowledged', 'delete ["a", 1] ✓'),
     ],
 )

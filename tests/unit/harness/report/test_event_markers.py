@@ -155,16 +155,18 @@ def test_history_without_events_has_no_marker_legend(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("f", "value", "response", "expected"),
     [
-        ("create", ["/a", 0, ""], ["/a", {"czxid": 1}], "create /a 0 → /a"),
+        ("create", ["/a", 0, ""], ["/a", {"czxid": 1}], "create /a with 0 → /a"),
         (
             "create",
             ["/a-", 5, "es"],
             ["/a-7", {"czxid": 1}],
-            "create /a- 5 (ephemeral, sequential) → /a-7",
+            "create /a- with 5 (ephemeral, sequential) → /a-7",
         ),
-        ("setData", ["/a", -1, -1], {"czxid": 1}, "setData /a -1 ✓"),
-        ("delete", ["/a", 0], None, "delete /a 0 ✓"),
-        ("exists", ["/a", True], {"czxid": 1}, "exists /a watch → there"),
+        ("setData", ["/a", -1, -1], {"czxid": 1}, "setData /a to -1 ✓"),
+        ("delete", ["/a", 0], None, "delete /a (if at version 0) ✓"),
+        ("exists", ["/a", True], {"czxid": 1}, "exists /a (sets a watch) → found it"),
+        ("setData", ["/a", "ü4", -1], {"czxid": 1}, 'setData /a to "ü4" ✓'),
+        ("enter", [6, 2], None, "enter (round 6, participant 2) ✓"),
         ("exists", ["/a", False], None, "exists /a → nothing"),
         ("getData", "/a", [5, {"czxid": 1}], "getData /a → 5"),
         ("getChildren", "/a", [["b", "c"], {"czxid": 1}], 'getChildren /a → ["b", "c"]'),
