@@ -105,6 +105,11 @@ NON_MONOTONIC_READ = ConsistencyRule(
     FindingCode.NON_MONOTONIC_READ, "went back", "a node went back to an older version"
 )
 
+VERSION_NOTE = (
+    "Version N is the state of the key after N updates, including those that are not drawn. The "
+    "responses show their order."
+)
+
 
 class StalenessBounds(Struct, frozen=True):
     """The allowed staleness of reads. None means unbounded."""
@@ -295,25 +300,51 @@ class _KeyStalenessCheck:
             base_anomaly = self._explain_key(
                 RecentVersionsModel(self._model, max_versions), ops, verdict, budget
             )
-            return replace(base_anomaly, description=f"{base_anomaly.description}; {limit_text}")
+            argument = (
+                f"A read may lag by {pluralize(max_versions, 'version')}. In every order of the "
+                "key's updates that fits their times and results, some read lags by more."
+            )
+            return replace(
+                base_anomaly,
+                description=f"{base_anomaly.description}; {limit_text}",
+                notes=(argument, *base_anomaly.notes),
+            )
 
         newer, older = conflict.ops[:2]  # `newer` returned before `older` was called.
-        last = max(newer, older, key=lambda op: op.ret if op.is_certain else -1)
-        explanation = counters_and_lists.explain_violation(self._history, conflict, last)
         if older.f != "read":
+            last = max(newer, older, key=lambda op: op.ret if op.is_certain else -1)
+            explanation = counters_and_lists.explain_violation(self._history, conflict, last)
+            first, second = self._name_ops(newer, older)
+            argument = (
+                f"{first} finished before {second} began, and only reads may lag. So {second} had "
+                f"to come after {first}, but the order of the versions puts it before."
+            )
+            explanation = replace(explanation, argument=argument)
             return self._build_rule_anomaly(WRITES_REORDERED, explanation, last)
-        count = next(
-            lag.versions for lag in _find_lagging_reads(self.observations) if lag.read == older
+
+        lag = next(lag for lag in _find_lagging_reads(self.observations) if lag.read == older)
+        lag_text = f"{pluralize(lag.versions, 'version')} behind, but {limit_text}"
+        first, second = self._name_ops(lag.newest, older)
+        version = next(version for version, op in self.observations if op == older)
+        newest_version = version + lag.versions
+        argument = (
+            f"{first} shows that the key had reached version {newest_version}, and it finished "
+            f"before {second} began. So {second} had to return version "
+            f"{newest_version - max_versions} or a later one. It returned version {version}, "
+            f"which is {lag.versions} behind."
         )
-        lag_text = f"{pluralize(count, 'version')} behind, but {limit_text}"
-        explanation = replace(explanation, sentence=f"{explanation.sentence}: {lag_text}")
-        return self._build_rule_anomaly(
-            ConsistencyRule(
-                FindingCode.TOO_MANY_VERSIONS_BEHIND, "too far behind", f"a read was {lag_text}"
-            ),
-            explanation,
-            older,
+        explanation = ViolationExplanation(
+            FindingCode.TOO_MANY_VERSIONS_BEHIND,
+            (lag.newest, older),
+            f"{phrases.format_after(self._history, older, lag.newest)}: {lag_text}",
+            conflict.kind,
+            argument=argument,
         )
+        rule = ConsistencyRule(explanation.code, "too far behind", f"a read was {lag_text}")
+        return self._build_rule_anomaly(rule, explanation, older)
+
+    def _name_ops(self, *ops: Operation) -> list[str]:
+        return name_calls(*(phrases.get_call(self._history, op.op_id) for op in ops))
 
     def _explain_non_monotonic(self, lag: ReadLag, budget: CheckBudget) -> Anomaly:
         """Build the anomaly for a read that saw older data than an earlier read on its node."""
@@ -375,7 +406,7 @@ class _KeyStalenessCheck:
             explanation.edges,
             kind=explanation.kind,
             position_labels=versions,
-            notes=["Versions count the writes of the key, in the order that the responses show."],
+            notes=[explanation.argument, VERSION_NOTE] if explanation.argument else [VERSION_NOTE],
         )
         return build_anomaly(history, violation, find_fault_and_epoch_intervals(history))
 

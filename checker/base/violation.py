@@ -354,6 +354,21 @@ def make_missed_element_cycle(
     )
 
 
+def describe_unexpected_element(read: Call, element: str, failed: Sequence[Call] = ()) -> str:
+    """Return the argument against a read of an element that only the `failed` calls tried to add.
+
+    `element` is formatted. The calls are the counterexample.
+    """
+    name, *failed_names = name_calls(read, *failed)
+    premise = f"{name} returned {element}, so a client must have added it."
+    if not failed:
+        return f"{premise} But no request of the whole history tried to."
+    return (
+        f"{premise} But every attempt, such as {failed_names[0]}, was reported as failed, and so "
+        "must have had no effect."
+    )
+
+
 def _find_index(item: Call | Op) -> int:
     return item.index if isinstance(item, Op) else item.invoke.index
 

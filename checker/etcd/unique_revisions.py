@@ -13,11 +13,12 @@ from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_process,
+    name_calls,
     result_with_counts,
 )
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 
@@ -77,4 +78,13 @@ def _explain_reused_revision(first: Call, second: Call) -> Violation:
         f"{format_process(first)}, but {_value_after(second)} for {format_process(second)}"
     )
     labels = [(call.invoke.index, f"revision {revision}") for call in (first, second)]
-    return Violation(REVISION_REUSED, message, second, (first,), position_labels=labels)
+    first_name, second_name = name_calls(first, second)
+    note = (
+        f"A revision numbers one state of the store. {first_name} and {second_name} both report "
+        f"revision {revision}, so they had to agree on the key's value. {first_name} has "
+        f"{format_value(_value_after(first))}, but {second_name} has "
+        f"{format_value(_value_after(second))}."
+    )
+    return Violation(
+        REVISION_REUSED, message, second, (first,), notes=[note], position_labels=labels
+    )

@@ -14,7 +14,9 @@ from weaklink.checker.base.op_queries import filter_calls, group_by, group_by_ke
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
+    describe_unexpected_element,
     make_missed_element_cycle,
+    name_calls,
     result_from_violations,
 )
 from weaklink.checker.run.convergence import LAG_REMEDY
@@ -263,10 +265,12 @@ def _explain_unexpected(elements: Sequence[_AnomalousElement]) -> Violation:
     first = elements[0]
     read = first.reads[0]
     message = f"elements that no client had added successfully: {text}"
-    if first.add is None:
-        return Violation(rule, message, read)
-    message += f"; the add of {formatting.format_value(first.value)} was reported as failed"
-    return Violation(rule, message, read, [first.add])
+    value = formatting.format_value(first.value)
+    failed = [first.add] if first.add else []
+    if failed:
+        message += f"; the add of {value} was reported as failed"
+    note = describe_unexpected_element(read, value, failed)
+    return Violation(rule, message, read, failed, notes=[note])
 
 
 def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
@@ -276,7 +280,12 @@ def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
     rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
     adds = [element.add] if element.add else []
     message = f"{text} was added once, but is present more than once"
-    return Violation(rule, message, read, adds)
+    count = _element_keys(read).count(element.value)
+    note = (
+        f"A set holds each element only once, so a read may return {text} at most once. "
+        f"{name_calls(read, *adds)[0]} returned it {count:,} times."
+    )
+    return Violation(rule, message, read, adds, notes=[note])
 
 
 def _format_elements(elements: Sequence[_AnomalousElement]) -> str:

@@ -18,7 +18,7 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
+from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, name_calls
 from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -46,6 +46,18 @@ ERROR_CODES = {
     NULL_BALANCE: FindingCode.BANK_MISSING_BALANCE,
     WRONG_TOTAL: FindingCode.BANK_WRONG_TOTAL,
     NEGATIVE_BALANCE: FindingCode.BANK_NEGATIVE_BALANCE,
+}
+_PREMISES = {
+    UNKNOWN_ACCOUNT: "No operation opens an account, so a read may list only the initial ones.",
+    NULL_BALANCE: "No operation closes an account, so a read must find a balance for each.",
+    WRONG_TOTAL: (
+        "The balances must add up to {total}. A transfer adds to one account what it takes from "
+        "another, so no order of transfers changes that."
+    ),
+    NEGATIVE_BALANCE: (
+        "A transfer may not overdraw an account, so no order of transfers leads to a balance "
+        "below 0."
+    ),
 }
 MAX_SUSPECT_TRANSFERS = 3  # Transfers to list as possible causes of a wrong total.
 
@@ -276,15 +288,12 @@ def _explain_first_error(
         ERROR_CODES[error.type], label, f"a read of the accounts found {error.description}"
     )
     fields = {detail_field: error.detail, "expected_total": total, "count": len(errors)}
-    notes = []
-    if error.type == WRONG_TOTAL:
-        notes.append(
-            f"The balances of the read add up to {error.detail}, and no order of whole transfers "
-            f"leads there from {total}."
-        )
+    premise = _PREMISES[error.type].format(total=total)
+    notes = [f"{premise} But {name_calls(read, *suspects)[0]} found {error.description}."]
     if suspects:
         notes.append(
-            "The transfers are only suspects: the latest whose amount equals the difference."
+            "The proof needs no transfer. Those that are drawn are the latest whose amount equals "
+            "the difference: the read may have seen only one side of one of them."
         )
     return Violation(rule, message, read, suspects, notes=notes, fields=fields)
 

@@ -102,7 +102,12 @@ def _explain_out_of_bounds(
         if value <= highest + sum(parse_amount(add.invoke) for add in failed):
             message += f", not counting {pluralize(len(failed), 'failed add')}"
         rule = ConsistencyRule(FindingCode.COUNTER_TOO_HIGH, "too high", headline)
-        return Violation(rule, message + suffix, read, fields=fields)
+        note = (
+            "The counter starts at 0. The adds that began before the read finished are not drawn. "
+            f"Even with those that got no answer, they contribute at most {highest:,}; failed ones "
+            f"must have no effect. So the read could return at most {highest:,}, not {value:,}."
+        )
+        return Violation(rule, message + suffix, read, notes=[note], fields=fields)
 
     message = (
         f"{format_process(read)} read {value}, though at least {lowest} had been added before the "

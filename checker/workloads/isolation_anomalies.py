@@ -212,7 +212,13 @@ def _explain_fork(
         "two clients saw two writes in opposite orders (long fork)",
     )
     if key_a not in writers or key_b not in writers:
-        return Violation(rule, message, second.call, (first.call,))
+        first_name, second_name = _name_calls(first.call, second.call)
+        note = (
+            "Keys are never deleted, so the later read had to find every key that the earlier one "
+            f"found. But only {first_name} found key {label_a}, and only {second_name} found key "
+            f"{label_b}."
+        )
+        return Violation(rule, message, second.call, (first.call,), notes=[note])
 
     write_a = writers[key_a]
     write_b = writers[key_b]
@@ -244,7 +250,7 @@ def _explain_fork(
             f"{second_name} did not find key {label_a}, so it came before {write_a_name} wrote it.",
         ),
     )
-    notes = ('"w 0 1" wrote 1 to key 0. "r 0 1" read 1 from key 0, and "r 0" found no value.',)
+    notes = ["Each key starts without a value, is written only once, and is never deleted."]
     return Violation(rule, message, second.call, (write_a, first.call, write_b), edges, notes=notes)
 
 
@@ -323,6 +329,7 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
         f"write of {new} began"
     )
     write_name, latest_name, read_name = _name_calls(write, latest, read)
+    size = formatting.pluralize(len(read_elements(read)), "value")
     edges = (
         make_edge(write, latest, "rt", f"{write_name} finished before {latest_name} began."),
         make_edge(latest, read, "wr", f"{read_name} returned {new}, which {latest_name} wrote."),
@@ -330,7 +337,8 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
             read,
             write,
             "rw",
-            f"{read_name} did not return {old}, so it came before {write_name} wrote it.",
+            f"{read_name} returned {size}, and {old} is not among them. Values are never removed, "
+            f"so {read_name} came before {write_name} wrote it.",
         ),
     )
     headline = f"a read saw the write of {new}, but not the earlier write of {old} (causal reverse)"
@@ -426,11 +434,17 @@ def _explain_missing_part(
         "(violation of sequential consistency)",
     )
 
+    note = (
+        "One client inserts the parts in order, and A reads them in reverse order. Once A had "
+        f"found {later}, it had to find all earlier parts too. But a null follows in its result."
+    )
+    without_cycle = Violation(rule, message, read, notes=[note])
+
     writes = [call for call in calls if call.invoke.f != "read" and _has_key(call.invoke, key)]
     if len(writes) == len(parts):
         writes = [writes[-1 - missing], writes[-1 - present]]
     elif len(writes) != 1:
-        return Violation(rule, message, read)
+        return without_cycle
     old = writes[0]
     new = writes[-1]
     old_name, new_name, read_name = _name_calls(old, new, read)
@@ -446,7 +460,7 @@ def _explain_missing_part(
     if old is not new:
         order = _make_order_edge(old, new, old_name, new_name)
         if order is None:
-            return Violation(rule, message, read)
+            return without_cycle
         edges.append(order)
     return Violation(rule, message, read, writes, edges)
 
@@ -511,11 +525,8 @@ class CausalChecker(IndependentChecker):
                     f"names position {formatting.format_value(link)} as its predecessor, but the "
                     f"previous operation had position {formatting.format_value(last_position)}"
                 )
-                violation = _make_causal_violation(
-                    call, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
-                )
-                related = [last] if last else []
-                return KeyResult({"error": violation.message}, replace(violation, related=related))
+                violation = _explain_wrong_link(call, link, last, last_position, error)
+                return KeyResult({"error": violation.message}, violation)
 
             if op.f == "write":
                 value = call.invoke.value if op.value is None else op.value
@@ -546,13 +557,43 @@ def _make_causal_violation(call: Call, code: FindingCode, name: str, error: str)
     return Violation(ConsistencyRule(code, name, headline), message, call)
 
 
+def _explain_wrong_link(
+    call: Call, link: Any, previous: Call | None, position: Any, error: str
+) -> Violation:
+    """Build the violation for a call whose `link` is not the `position` of the previous call."""
+    violation = _make_causal_violation(call, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error)
+    link_text = f"position {formatting.format_value(link)}"
+    labels = [(call.invoke.index, f"links to {link_text}")]
+    note = "Each operation reports its position, and links to that of the last successful one."
+    if previous is None:
+        note += f" A is the first to succeed on this key, but it links to {link_text}."
+        return replace(violation, notes=[note], position_labels=labels)
+    previous_name, name = _name_calls(previous, call)
+    position_text = f"position {formatting.format_value(position)}"
+    if position is None:
+        position_text = "no position"
+    labels.insert(0, (previous.invoke.index, position_text))
+    note += (
+        f" For {name} that is {previous_name}, which reported {position_text}. But {name} links to "
+        f"{link_text}."
+    )
+    return replace(violation, related=[previous], notes=[note], position_labels=labels)
+
+
 def _explain_wrong_value(read: Call, sources: Sequence[Call], error: str) -> Violation:
     """Build the violation for a read that did not return the value of the last of `sources`.
 
     It has a cycle if that is a write, and the read returned the initial value or an earlier write.
     """
     violation = _make_causal_violation(read, FindingCode.CAUSAL_WRONG_VALUE, "wrong value", error)
-    without_cycle = replace(violation, related=sources[-1:])
+    name, *source_names = _name_calls(read, *sources[-1:])
+    expected = f"the value of {source_names[0]}" if sources else "the initial value"
+    note = (
+        "The operations on this key run one after another, and no acknowledged write replaced "
+        f"{expected} before {name}. So {name} had to return that value, or that of a write "
+        f"without an answer. But it {error}."
+    )
+    without_cycle = replace(violation, related=sources[-1:], notes=[note])
     if not sources or sources[-1].invoke.f != "write":
         return without_cycle
     write = sources[-1]

@@ -22,6 +22,7 @@ from weaklink.checker.base.violation import (
     Violation,
     format_process,
     make_edge,
+    name_calls,
     total_suffix,
 )
 from weaklink.checker.workloads.per_key_base import (
@@ -208,11 +209,17 @@ def _summarize_errors(
 
 
 def _make_anomaly(
-    name: str, txns: Sequence[KafkaTxn], text: str, detail: dict[str, Any], *edge_kinds: str
+    name: str,
+    txns: Sequence[KafkaTxn],
+    text: str,
+    detail: dict[str, Any],
+    argument: str = "",
+    edge_kinds: Sequence[str] = (),
 ) -> KafkaAnomaly:
     """Build an anomaly with Jepsen's `name` and `detail`. The last of `txns` is the culprit.
 
     If `txns` form a cycle, `edge_kinds` has the kind of the edge that leaves each of them.
+    Otherwise `argument` says why they are invalid, with the letters from `_name_txns`.
     """
     *others, culprit = calls = [txn.call for txn in txns]
     edges = [
@@ -221,11 +228,33 @@ def _make_anomaly(
     ]
     headline = next(message for part, message in HEADLINES.items() if part in name)
     rule = ConsistencyRule(FindingCode.KAFKA_ANOMALY, name, headline)
-    fields = {"anomaly": name}
-    message = f"{name}: {text}"
     return KafkaAnomaly(
-        rule, message, culprit, others, edges, fields=fields, type=name, detail=detail
+        rule,
+        f"{name}: {text}",
+        culprit,
+        others,
+        edges,
+        notes=[argument] if argument else [],
+        fields={"anomaly": name},
+        type=name,
+        detail=detail,
     )
+
+
+def _name_txns(*txns: KafkaTxn) -> list[str]:
+    return name_calls(*(txn.call for txn in txns))
+
+
+def _describe_records(
+    logs: KafkaLogIndex, key: str, records: Sequence[tuple[int, Hashable]]
+) -> str:
+    """Say which transaction reported each `(offset, value)` of a log. Only these are drawn."""
+    txns = [logs.reporters[key][offset][value] for offset, value in records]
+    clauses = []
+    for name, txn, (offset, value) in zip(_name_txns(*txns), txns, records, strict=True):
+        verb = "polled" if (offset, value) in txn.polled.get(key, ()) else "sent"
+        clauses.append(f"{name} {verb} message {formatting.format_value(value)} at offset {offset}")
+    return ", and ".join(clauses)
 
 
 def _serialize_anomaly(error: KafkaAnomaly) -> dict[str, Any]:
@@ -373,7 +402,13 @@ def _find_aborted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                 f"{format_process(reader.call)} polled {_format_message(key, value)}, whose send "
                 "had failed"
             )
-            yield _make_anomaly("G1a", (writer, reader), text, {"key": key, "value": value})
+            send, poll = _name_txns(writer, reader)
+            argument = (
+                f"{send} was reported as failed, so its {_format_message(key, value)} must never "
+                f"be delivered. Each message is sent only once. But {poll} polled it."
+            )
+            detail = {"key": key, "value": value}
+            yield _make_anomaly("G1a", (writer, reader), text, detail, argument)
 
 
 def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -381,15 +416,20 @@ def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
     for key, log in logs.entries.items():
         for index, (offset, values) in enumerate(log):
             if len(values) > 1:
-                text = f"offset {offset} of log {key} has {' and '.join(map(str, values[:3]))}"
-                txns = _find_reporting_txns(logs, key, [(offset, value) for value in values[:2]])
+                text = f"offset {offset} of log {key} has {' and '.join(map(str, values[:2]))}"
+                records = [(offset, value) for value in values[:2]]
+                txns = _find_reporting_txns(logs, key, records)
+                argument = (
+                    "An offset is a position in a log, and holds one message forever. But in log "
+                    f"{key}, {_describe_records(logs, key, records)}."
+                )
                 detail = {
                     "key": key,
                     "offset": offset,
                     "index": index,
                     "values": sort_values(values),
                 }
-                yield _make_anomaly("inconsistent-offsets", txns, text, detail)
+                yield _make_anomaly("inconsistent-offsets", txns, text, detail, argument)
 
 
 def _find_reporting_txns(
@@ -408,11 +448,16 @@ def _find_duplicates(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                 offsets = [log[index][0] for index in indexes]
                 text = (
                     f"{_format_message(key, value)} is at offsets "
-                    f"{' and '.join(map(str, offsets[:3]))}"
+                    f"{' and '.join(map(str, offsets[:2]))}"
                 )
                 detail = {"key": key, "value": value, "count": len(offsets), "offsets": offsets}
-                txns = _find_reporting_txns(logs, key, [(offset, value) for offset in offsets[:2]])
-                yield _make_anomaly("duplicate", txns, text, detail)
+                records = [(offset, value) for offset in offsets[:2]]
+                txns = _find_reporting_txns(logs, key, records)
+                argument = (
+                    "Each message is sent only once, so it must have one offset (position) in its "
+                    f"log. But in log {key}, {_describe_records(logs, key, records)}."
+                )
+                yield _make_anomaly("duplicate", txns, text, detail, argument)
 
 
 def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -446,7 +491,16 @@ def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                     "index": positions[0],
                     "max-read-index": first_index[last_read],
                 }
-                yield _make_anomaly("lost-write", (writer, reader), text, detail)
+                send, poll = _name_txns(writer, reader)
+                offset = logs.entries[key][positions[0]][0]
+                read_offset = logs.entries[key][first_index[last_read]][0]
+                argument = (
+                    f"{send} sent {_format_message(key, value)}, which got offset {offset}. {poll} "
+                    f"polled message {formatting.format_value(last_read)}, at offset "
+                    f"{read_offset}. Consumers read a log in order and without gaps, so some poll "
+                    f"had to return the message of {send}. No successful poll did."
+                )
+                yield _make_anomaly("lost-write", (writer, reader), text, detail, argument)
 
 
 def _find_precommitted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -460,7 +514,12 @@ def _find_precommitted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                     f"{format_process(txn.call)} polled {_format_message(key, value)} from its "
                     "own transaction, before that transaction had committed"
                 )
-                yield _make_anomaly("precommitted-read", [txn], text, {"key": key, "value": value})
+                argument = (
+                    "A poll may return only committed messages, and a transaction commits after "
+                    f"its last step. But A both sent and polled {_format_message(key, value)}."
+                )
+                detail = {"key": key, "value": value}
+                yield _make_anomaly("precommitted-read", [txn], text, detail, argument)
 
 
 def _check_order_within_txns(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
@@ -501,13 +560,21 @@ def _check_consecutive(
     )
     text += f"of log {key} after {formatting.format_value(value)}"
     detail = {"key": key, "values": [value, next_value], "delta": next_position - position}
+    names = _name_txns(*txns)
+    verb = "polled" if f == "poll" else "sent"
+    facts = (
+        f"{names[0]} {verb} {_format_message(key, value)}, which is at offset "
+        f"{logs.entries[key][position][0]}. Next, in {names[-1]}, the same client {verb} message "
+        f"{formatting.format_value(next_value)}, at offset {logs.entries[key][next_position][0]}."
+    )
     if next_position <= position:
         text += (
             ", which comes later in the log"
             if next_position < position
             else ", which is the same message"
         )
-        yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail)
+        argument = f"{facts} That offset had to be higher: a client's {f}s must move forward."
+        yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail, argument)
     else:
         skipped = [
             values[0]
@@ -518,7 +585,13 @@ def _check_consecutive(
         text += (
             f", skipping {formatting.format_value(skipped[0])}, which is between them in the log"
         )
-        yield _make_anomaly(f"{prefix}{f}-skip", txns, text, detail | {"skipped": skipped})
+        argument = (
+            f"{facts} It had to be the next message of the log, but a response shows message "
+            f"{formatting.format_value(skipped[0])} between them, at offset "
+            f"{logs.entries[key][position + 1][0]}."
+        )
+        detail["skipped"] = skipped
+        yield _make_anomaly(f"{prefix}{f}-skip", txns, text, detail, argument)
 
 
 def _check_order_across_txns(
@@ -593,7 +666,13 @@ def _find_vanished_messages(
                 f"missing when {format_process(last.call)} later read the whole log"
             )
             detail = {"key": key, "value": value}
-            yield _make_anomaly("lost-write", (reader, last), text, detail)
+            poll, final_poll = _name_txns(reader, last)
+            argument = (
+                f"{poll} polled {_format_message(key, value)}, and messages are never removed. "
+                f"{final_poll} ends a series of polls that read all logs from their beginning, so "
+                "one of them had to return that message. None did."
+            )
+            yield _make_anomaly("lost-write", (reader, last), text, detail, argument)
 
 
 def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]:
@@ -632,7 +711,14 @@ def _find_undelivered(
                     f"{format_process(send.call)} had sent; "
                 )
                 text += f"{format_process(poll.call)} polled the log afterwards and got no messages"
-                yield _make_anomaly("unseen", (send, poll), text, {})
+                send_name, poll_name = _name_txns(send, poll)
+                argument = (
+                    f"{send_name} sent {_format_message(key, value)}, and was acknowledged before "
+                    f"{poll_name} began. {poll_name} got nothing, so its client had reached the "
+                    "end of the log, and some poll had to have returned that message. No "
+                    "successful poll did."
+                )
+                yield _make_anomaly("unseen", (send, poll), text, {}, argument)
 
 
 # Dependency cycles: a transaction polled a message that transitively depends on it.
@@ -681,7 +767,8 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
             f"{names} form a cycle: each transaction polled a message that the previous one sent, "
             "or began after the previous one ended"
         )
-        yield _make_anomaly(name, cycle, text, {"key": next(iter(cycle[0].sent), "")}, *edge_kinds)
+        detail = {"key": next(iter(cycle[0].sent), "")}
+        yield _make_anomaly(name, cycle, text, detail, edge_kinds=edge_kinds)
 
 
 # Real-time lag: how long a log has had a newer message than a process has polled.

@@ -13,6 +13,7 @@ from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
     format_process,
+    name_calls,
     result_from_violations,
 )
 from weaklink.checker.workloads.per_key_base import IndependentChecker, KeyResult, parse_amount
@@ -20,6 +21,7 @@ from weaklink.checker.workloads.sets import SetFullChecker
 from weaklink.harness.analysis.ledger import list_workload_calls
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import format_value, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
 
@@ -45,7 +47,12 @@ class WellFormedResponseChecker:
             "malformed response",
             f"{first.node} sent a malformed response",
         )
-        violation = Violation(rule, f"node {first.node} {first.error[1]}", malformed[0])
+        message = f"node {first.node} {first.error[1]}"
+        note = (
+            "Every response must follow Maelstrom's protocol. The response to A did not, so the "
+            "client cannot tell the outcome, and A is drawn as unanswered."
+        )
+        violation = Violation(rule, message, malformed[0], notes=[note])
         suffix = f" ({len(malformed) - 1:,} more such responses)" if len(malformed) > 1 else ""
         cause = f"line {history.line_number(first.index)}: {violation.message}{suffix}"
         return result_from_violations(
@@ -108,12 +115,12 @@ class EchoChecker(IndependentChecker):
             f"{format_process(first)} sent {first.invoke.value!r} and received {first.result!r}"
         )
         headline = f"{len(mismatches):,} of {len(echoes):,} echoes differed from what was sent"
-        return KeyResult(
-            data,
-            Violation(
-                ConsistencyRule(FindingCode.WRONG_ECHO, "wrong echo", headline), message, first
-            ),
+        note = (
+            "An echo must return what was sent, whatever else happens. A sent "
+            f"{format_value(first.invoke.value)}, but got {format_value(_echoed_value(first))}."
         )
+        rule = ConsistencyRule(FindingCode.WRONG_ECHO, "wrong echo", headline)
+        return KeyResult(data, Violation(rule, message, first, notes=[note]))
 
 
 def _echoed_value(call: Call) -> object:
@@ -203,4 +210,11 @@ class FinalSumChecker(IndependentChecker):
         headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
         rule = ConsistencyRule(FindingCode.WRONG_FINAL_SUM, "wrong sum", headline)
         additions = [call for call in adds if not call.is_failed]
-        return KeyResult(data, Violation(rule, message, first, additions))
+        note = f"The counter starts at 0, and all acknowledged additions come to {acked_sum:,}."
+        if indeterminate:
+            note += f" {pluralize(len(indeterminate), 'addition')} without an answer may count too."
+        note += (
+            f" {name_calls(first, *additions)[0]} is a final read, which may no longer lag. So it "
+            f"had to return {ranges}, but it returned {first.result}."
+        )
+        return KeyResult(data, Violation(rule, message, first, additions, notes=[note]))

@@ -10,6 +10,7 @@ from weaklink.checker.base.op_queries import filter_calls, group_by, ok_calls, s
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
+    describe_unexpected_element,
     format_process,
     make_edge,
     make_missed_element_cycle,
@@ -95,10 +96,9 @@ class TotalQueueChecker(IndependentChecker):
                     f"{format_process(dequeue)} dequeued {formatting.format_value(value)}, which "
                     "no client had tried to enqueue"
                 )
-                return KeyResult(
-                    data,
-                    Violation(_unexpected_value_rule("unexpected value", value), message, dequeue),
-                )
+                rule = _unexpected_value_rule("unexpected value", value)
+                note = describe_unexpected_element(dequeue, formatting.format_value(value))
+                return KeyResult(data, Violation(rule, message, dequeue, notes=[note]))
         if kinds["duplicated"] and not self._allow_duplicates:
             return KeyResult(data, _explain_duplicate(kinds["duplicated"], dequeued))
         if not lost:
@@ -153,7 +153,20 @@ def _explain_duplicate(
         "taken twice",
         f"the queue made duplicate deliveries of {values}",
     )
-    return Violation(rule, message, dequeues[-1], earlier)
+    note = _describe_surplus(value, dequeues, len(dequeues) - duplicated[value])
+    return Violation(rule, message, dequeues[-1], earlier, notes=[note])
+
+
+def _describe_surplus(
+    value: Hashable, dequeues: Sequence[Call], enqueue_count: int, others: Sequence[Call] = ()
+) -> str:
+    """Say that `dequeues` outnumber the enqueues of a value. `others` are drawn too."""
+    names = sorted(set(name_calls(*dequeues, *others)[: len(dequeues)]))
+    return (
+        f"Each enqueue allows one delivery, and at most {enqueue_count:,} can have put "
+        f"{formatting.format_value(value)} into the queue in time. But it was delivered "
+        f"{len(dequeues):,} times, to {formatting.join_with_conjunction(names, 'and')}."
+    )
 
 
 def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
@@ -217,6 +230,11 @@ def _explain_lost_value(
     if enqueue.end_time < empty_read.invoke.time and _is_never_removed(enqueue, calls):
         edges = make_missed_element_cycle(enqueue, empty_read, value, "No client dequeued it")
     else:
+        put, empty = name_calls(enqueue, empty_read)
+        notes.append(
+            f"{put} enqueued {value}, and {empty} left the queue empty. So each acknowledged value "
+            f"had to be delivered, but no response accounts for {lost.total():,} of them."
+        )
         notes.append("The other dequeues are too few to have removed all missing values.")
     headline = f"{lost.total():,} of {len(acked):,} acknowledged values were never dequeued"
     return Violation(
@@ -299,16 +317,20 @@ def _explain_impossible_dequeue(
             message,
             dequeue,
             others,
+            notes=[_describe_surplus(value, [*earlier, dequeue], len(earlier), enqueues)],
         )
 
     if not enqueues:
         message += ", which no client had enqueued"
-        return Violation(_unexpected_value_rule("value never enqueued", value), message, dequeue)
+        rule = _unexpected_value_rule("value never enqueued", value)
+        note = describe_unexpected_element(dequeue, formatting.format_value(value))
+        return Violation(rule, message, dequeue, notes=[note])
     enqueue = enqueues[0]
     is_late = enqueue.invoke.time > dequeue.end_time
     problem = "enqueued only later" if is_late else "had failed to enqueue"
     message += f", which {format_process(enqueue)} {problem}"
     edges = []
+    notes = []
     if is_late:
         taken, put = name_calls(dequeue, enqueue)
         reason = (
@@ -317,5 +339,12 @@ def _explain_impossible_dequeue(
         )
         edges.append(make_edge(dequeue, enqueue, "rt", f"{taken} finished before {put} began."))
         edges.append(make_edge(enqueue, dequeue, "wr", reason))
+    else:
+        notes.append(
+            f"{name_calls(dequeue, *enqueues)[0]} returned {formatting.format_value(value)}, so a "
+            "client must have enqueued it. But each attempt either began too late, or was reported "
+            "as failed and so must have had no effect."
+        )
     rule = _unexpected_value_rule("value not enqueued", value)
-    return Violation(rule, message, dequeue, [enqueue] if is_late else enqueues, edges)
+    related = [enqueue] if is_late else enqueues
+    return Violation(rule, message, dequeue, related, edges, notes=notes)

@@ -21,8 +21,10 @@ from weaklink.checker.base.op_queries import (
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
+    describe_unexpected_element,
     format_process,
     make_missed_element_cycle,
+    name_calls,
     total_suffix,
 )
 from weaklink.checker.workloads.per_key_base import (
@@ -99,14 +101,10 @@ class SetChecker(IndependentChecker):
             headline = (
                 f"the set holds {_format_values(kinds['unexpected'])}, which no client had added"
             )
-            return KeyResult(
-                data,
-                Violation(
-                    ConsistencyRule(FindingCode.ELEMENT_UNEXPECTED, "unexpected element", headline),
-                    message,
-                    final_read,
-                ),
-            )
+            rule = ConsistencyRule(FindingCode.ELEMENT_UNEXPECTED, "unexpected element", headline)
+            example = formatting.format_value(sort_values(kinds["unexpected"])[0])
+            note = describe_unexpected_element(final_read, example)
+            return KeyResult(data, Violation(rule, message, final_read, notes=[note]))
         return KeyResult(data)
 
 
@@ -338,7 +336,12 @@ def _explain_missed_elements(
             "client had added"
         )
         violation = replace(violation, message=message)
-    return violation
+    read_name = name_calls(item.last_absent, item.first_known)[0]
+    note = (
+        f"Clients tried to add {formatting.pluralize(len(attempted), 'element')} in the whole "
+        f"history. {read_name} needs only those that were acknowledged or read before it began."
+    )
+    return replace(violation, notes=(*violation.notes, note))
 
 
 def _explain_absent_value(
@@ -358,7 +361,10 @@ def _explain_absent_value(
     )
     message += total_suffix(len(values), f"{rule.name}s: {_format_values(values)}")
     edges = make_missed_element_cycle(first_known, read, value)
-    return Violation(rule, message, read, (first_known,), edges, fields={"count": len(values)})
+    size = formatting.pluralize(len(read_elements(read)), "element")
+    note = f"{name_calls(read, first_known)[0]} returned {size}, and {value} is not among them."
+    fields = {"count": len(values)}
+    return Violation(rule, message, read, (first_known,), edges, notes=[note], fields=fields)
 
 
 def _explain_duplicate(calls: Sequence[Call], duplicates: Collection[Hashable]) -> Violation:
@@ -368,10 +374,16 @@ def _explain_duplicate(calls: Sequence[Call], duplicates: Collection[Hashable]) 
     message = f"{format_process(read)} read {formatting.format_value(value)} more than once"
     headline = f"a read returned duplicates of {_format_values(duplicates)}"
     suffix = total_suffix(len(duplicates), "such elements")
+    note = (
+        f"A set holds each element only once, so a read may return "
+        f"{formatting.format_value(value)} at most once. Operation A returned it "
+        f"{Counter(read_elements(read))[value]:,} times."
+    )
     return Violation(
         ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, "duplicate", headline),
         message + suffix,
         read,
+        notes=[note],
     )
 
 

@@ -112,7 +112,7 @@ def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
     """
     op = call.invoke
     is_determinate = not call.is_indeterminate
-    committed = _describe_transaction(op.f, call.result) if call.is_ok else None
+    committed = _describe_transaction(op.f, call.result, has_results=True) if call.is_ok else None
     if op.value == {} and op.f not in QUERY_OPS and isinstance(call.result, Mapping):
         # A custom operation may get all its fields while it runs, as one in Python does.
         call = Call(replace(op, value=call.result), call.completion)
@@ -177,6 +177,11 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
         case "transfer", {"from": source, "to": target, "amount": amount}:
             template = "transfer {} from {} to {}"
             return PhraseTemplate(template, template, (amount, source, target))
+        case "increment", int() | float():
+            return PhraseTemplate("increment {}", "increment by {}", (argument,))
+        case "insert", [key, [int(), None] | [None, int()] as row_ids]:  # Adya's write skew.
+            template = "insert key {} into table {}"
+            return PhraseTemplate(template, template, (key, 2 if row_ids[0] is None else 1))
     path, *rest = argument if _is_list(argument) else [argument]
     if f in ZNODE_OPS and isinstance(path, str) and path.startswith("/"):
         return _describe_znode_op(f, path, rest)
@@ -194,7 +199,9 @@ def _describe_generic_op(f: Any, *values: Any) -> PhraseTemplate:
     return PhraseTemplate(template, template, (UnquotedText(f), *values))
 
 
-def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
+def _describe_transaction(
+    f: str, parts: Any, *, has_results: bool = False
+) -> PhraseTemplate | None:
     """Return a phrase that lists a transaction's reads and writes, or None if it is not one."""
     if f != "txn" or not _is_list(parts):
         return None
@@ -203,13 +210,24 @@ def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
         return PhraseTemplate("txn ({})", "{}", parts=log_steps)
     if not all(_is_list(part, 3, 3) for part in parts):
         return None
-    rows = [
-        _describe_generic_op(f, key)
-        if value is None and f == "r"
-        else _describe_generic_op(f, key, value)
-        for f, key, value in parts
-    ]
+    rows = [_describe_micro_op(f, key, value, has_results) for f, key, value in parts]
     return PhraseTemplate("txn ({})", "{}", parts=rows)
+
+
+def _describe_micro_op(f: Any, key: Any, value: Any, has_result: bool) -> PhraseTemplate:
+    """Return a phrase for a step of a transaction. Only its label is in words."""
+    phrase = _describe_generic_op(f, key, value)
+    match f:
+        case "r":
+            long = "{} {}" if value is None else phrase.long
+            is_known = has_result or value is not None
+            short = "read key {1} → {2}" if is_known else "read key {1}"
+            return replace(phrase, long=long, short=short)
+        case "w":
+            return replace(phrase, short="write {2} to key {1}")
+        case "append":
+            return replace(phrase, short="append {2} to key {1}")
+    return phrase
 
 
 def _describe_log_step(step: Any) -> PhraseTemplate | None:
@@ -328,7 +346,7 @@ def format_value(item: Any, max_width: int = 40) -> str:
     >>> format_value(None), format_value([1, "a"]), format_value("x"), format_value(True)
     ('nothing', '[1, "a"]', '"x"', 'true')
     >>> format_value("x 0 1 y " * 20 + "x 3 4 y", 20), format_value(list(range(100, 200)), 28)
-    ('"...x 0 1 y x 3 4 y"', '[..., 197, 198, 199] (100)')
+    ('"...x 0 1 y x 3 4 y"', '[..., 199] (100 items)')
     """
     if item is None:
         return "nothing"
@@ -345,7 +363,7 @@ def format_value(item: Any, max_width: int = 40) -> str:
         return truncate_end(text, max_width)
     if isinstance(item, str):
         return '"...' + text[4 - max_width :]
-    count = f" ({len(item)})"
+    count = f" ({pluralize(len(item), 'item')})"
     end = text[min(6 + len(count) - max_width, -1) :]
     return "[..., " + end.split(", ", 1)[-1] + count
 

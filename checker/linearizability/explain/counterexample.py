@@ -167,6 +167,7 @@ class ViolationExplanation(Struct, frozen=True):
         possible_states: The states in which the last operation could have found the object.
         edges: The cycle that proves the violation, if any. See `Anomaly.edges`.
         headline: The headline, if the operations alone do not determine it.
+        argument: Why no order is valid, if it is known already. It refers to the plot's letters.
     """
 
     code: FindingCode
@@ -185,6 +186,7 @@ class ViolationExplanation(Struct, frozen=True):
     possible_states: Sequence[Any] = ()
     edges: tuple[DependencyEdge, ...] = ()
     headline: str = ""
+    argument: str = ""
 
     def with_only(self, ops: Iterable[Operation]) -> ViolationExplanation:
         """Return a copy that shows exactly `ops`, which contradict each other from the start."""

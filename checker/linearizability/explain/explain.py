@@ -43,6 +43,7 @@ from weaklink.checker.linearizability.explain.messages import (
     stories,
     versions,
 )
+from weaklink.checker.linearizability.explain.messages.arguments import ArgumentWriter
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, get_call
 from weaklink.checker.linearizability.explain.partial_linearizations import (
     find_partial_linearizations,
@@ -150,7 +151,9 @@ def explain_key(
     if inferred := inferred or explain_by_counting(context):
         context = replace(context, explanation=inferred, culprit=inferred.culprit or culprit)
         anomaly = _replace_proof(proof, context, last_op)
-        if is_register and anomaly.minimal_proof and stories.PROOF_ONLY_NOTE not in anomaly.notes:
+        is_story = anomaly.minimal_proof and stories.PROOF_ONLY_NOTE not in anomaly.notes
+        anomaly = _add_argument(anomaly, context, last_op)
+        if is_register and is_story:
             return anomaly, partial(find_story_orders, inferred.ops)
         return anomaly, find_proof_orders
 
@@ -158,13 +161,27 @@ def explain_key(
         cuts = cuts or HistoryCuts(model, take_prefix(ops, end_rank))
         core_ops = explanation.core_ops or take_prefix(shown, end_rank)
         if story := StoryFinder(cuts, ops, last_op, budget).find(core_ops):
-            context, note = stories.explain_story(context, story, last_op)
-            anomaly = replace(_build_anomaly(context, key, last_op), notes=(note,))
+            story_context, note = stories.explain_story(context, story, last_op)
+            anomaly = replace(_build_anomaly(story_context, key, last_op), notes=(note,))
+            anomaly = _add_argument(anomaly, context, last_op)
             return replace(anomaly, minimal_proof=proof), partial(find_story_orders, story.ops)
 
     if len(shown) > MAX_LISTED_OPS or not is_valid_without(model, shown, culprit):
         proof = replace(proof, notes=(stories.PROOF_ONLY_NOTE, *proof.notes))
-    return _drop_bystanders(proof, context), find_proof_orders
+    return _add_argument(_drop_bystanders(proof, context), context, last_op), find_proof_orders
+
+
+def _add_argument(anomaly: Anomaly, context: HeadlineContext, last_op: Operation) -> Anomaly:
+    """Begin the notes of an anomaly that has no cycle with the reason why no order is valid."""
+    if anomaly.edges:
+        return anomaly
+    writer = ArgumentWriter(context, anomaly.counterexample)
+    if arguments := writer.list_arguments():  # They hold whichever updates are left out.
+        notes = (note for note in anomaly.notes if note != stories.PROOF_ONLY_NOTE)
+        return replace(anomaly, notes=(*arguments, *notes))
+    if anomaly.violating_op != context.history.op_index(last_op.op_id):
+        return anomaly
+    return replace(anomaly, notes=(*writer.describe_possible_states(last_op), *anomaly.notes))
 
 
 def _drop_bystanders(proof: Anomaly, context: HeadlineContext) -> Anomaly:

@@ -134,7 +134,7 @@ def _describe_cycle(context: HeadlineContext, cycle: ProofCycle) -> ViolationExp
         rewritten = generic.explain_counterexample(
             history, context.model, example, culprit, None, explanation.possible_states
         )
-        explanation = replace(explanation, sentence=rewritten.sentence)
+        explanation = replace(explanation, sentence=rewritten.sentence, headline="")
     blamed = registers.blame_older_read(replace(context, explanation=explanation), culprit)
     if len(blamed.ops) == len(cycle.ops):
         explanation = blamed

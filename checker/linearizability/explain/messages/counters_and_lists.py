@@ -72,7 +72,7 @@ def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
     increments = select_ops(ops, lambda f, _: f == "increment")
     if (
         context.model_name not in ("counter", "kv")
-        or not increments
+        or (context.model_name == "kv" and not increments)
         or model.initial() not in (0, (None,))
     ):
         return None
@@ -117,7 +117,8 @@ def explain_violation(
     kind = violation.kind
     if kind != OUT_OF_ORDER:
         code, sentence = _describe_mismatch(history, violation)
-        return build_explanation(code, ops, sentence, kind)
+        headline = "two reads contradict each other" if kind == DIVERGENT_READS else ""
+        return replace(build_explanation(code, ops, sentence, kind), headline=headline)
     high, low = violation.ops[:2]
     sentence = phrases.format_after(history, low, high)
     if low.f != "read":

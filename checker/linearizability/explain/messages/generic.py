@@ -133,12 +133,18 @@ def explain_counterexample(
 
 def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
     """Return the closing clause of a message about the illegal result of `last_op`."""
-    if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
-        return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
-    states_text = formatting.join_with_conjunction(
+    if states_text := format_contradicted_states(model, states, last_op):
+        return f", when the {model.state_noun} could only have been {states_text}"
+    return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
+
+
+def format_contradicted_states(model: Model, states: Sequence[Any], op: Operation) -> str:
+    """List `states`, as in "1 or 2", if they are few and `op` is illegal in all. Else return ""."""
+    if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, op):
+        return ""
+    return formatting.join_with_conjunction(
         list(dict.fromkeys(map(model.format_state, states))), "or"
     )
-    return f", when the {model.state_noun} could only have been {states_text}"
 
 
 def _select_shown_ops(example: Counterexample, last_op: Operation) -> list[Operation]:

@@ -15,6 +15,7 @@ from weaklink.checker.linearizability.explain.counterexample import (
 from weaklink.checker.linearizability.explain.cycle import SourceIndex
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
+from weaklink.harness.contracts.checker import name_operations
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
@@ -71,6 +72,8 @@ def _explain_missing_write(context: HeadlineContext, value: Any, verb: str) -> V
 
     failed_id, reason = phrases.find_failed_write(history, culprit.op_id, value)
     origin_id = _find_write_to_other_key(history, culprit, value) if failed_id is None else None
+    argument = _argue_missing_write(context, value, verb, failed_id, origin_id)
+    explanation = replace(explanation, argument=argument, headline="")
     if origin_id is not None:
         write = phrases.describe_op_at(history, origin_id)
         fact = f"which was {verb} only to key {format_value(write.key)}"
@@ -85,6 +88,34 @@ def _explain_missing_write(context: HeadlineContext, value: Any, verb: str) -> V
         return explanation
     reason = reason or phrases.format_unknown_origin(history, culprit.op_id, value, verb)
     return replace(explanation, sentence=f"{result_text}, {reason}")
+
+
+def _argue_missing_write(
+    context: HeadlineContext, value: Any, verb: str, failed_id: int | None, foreign_id: int | None
+) -> str:
+    """Say why the culprit cannot have found `value`.
+
+    `failed_id` is a failed write of the value, and `foreign_id` a write of it to another key.
+    """
+    culprit_id = context.culprit.op_id
+    names = name_operations(i for i in (culprit_id, failed_id, foreign_id) if i is not None)
+    text = format_value(value)
+    premise = (
+        f"{names[culprit_id]} found {text}, which was not there at the start. So an operation "
+        f"must have {verb} it."
+    )
+    if failed_id is not None:
+        return (
+            f"{premise} {names[failed_id]} tried, but was reported as failed, so it must have had "
+            f"no effect. No other operation, drawn or not, can have {verb} {text}."
+        )
+    if foreign_id is not None:
+        key = format_value(context.history.ops[foreign_id].key)
+        return (
+            f"{premise} No operation on this key can have done so. {names[foreign_id]} has the "
+            f"same value, but for key {key}."
+        )
+    return f"{premise} But no other operation on this key, drawn or not, can have done so."
 
 
 def _is_sentence_usable(context: HeadlineContext) -> bool:

@@ -54,6 +54,9 @@ def format_headline(context: HeadlineContext) -> str | None:
         return "a compare-and-set was rejected, though the value matched"
     if culprit.f not in (*READ_OPS, "cas", "refused"):
         return None
+    is_circular = bool(explanation.edges) and all(edge.kind == "wr" for edge in explanation.edges)
+    if is_circular and all(op.f == "cas" for op in explanation.ops):
+        return "compare-and-sets each needed another to come first (circular dependency)"
     observed = _observed_value(culprit)
     value_text = formatting.format_value(observed)
     subject = f"{context.serving_node() or 'a read'} returned {value_text}"

@@ -14,7 +14,6 @@ from weaklink.checker.linearizability.explain.counterexample import (
 )
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
-from weaklink.checker.linearizability.monitors import append_only
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
 from weaklink.checker.linearizability.monitors.sets import (
     DIVERGENT_READS,
@@ -76,7 +75,7 @@ def format_headline(context: HeadlineContext) -> str | None:
         if vanished := [value for value in earlier if value_key(value) not in seen_keys]:
             value = formatting.format_value(vanished[0])
             return f"{subject} did not return {value}, which an earlier read had seen"
-    if explanation.kind in (DIVERGENT_READS, append_only.DIVERGENT_READS):
+    if explanation.kind == DIVERGENT_READS:
         return "two reads contradict each other"
     return None
 

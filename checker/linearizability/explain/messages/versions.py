@@ -37,6 +37,8 @@ def format_headline(context: HeadlineContext) -> str | None:
     """
     if context.explanation.kind == append_only.OUT_OF_ORDER and context.culprit.f in READ_OPS:
         return f"{context.serving_node() or 'a read'} returned an old version (stale read)"
+    if context.explanation.kind == INVALID_RESPONSE and context.culprit.f == "cas":
+        return "a compare-and-set returned a result that does not follow from its request"
     return {
         append_only.DUPLICATE: "two writes were given the same version",
         CONFLICTING_VALUES: "one version had two different values",

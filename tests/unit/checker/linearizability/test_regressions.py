@@ -55,7 +55,7 @@ def test_write_replaced_by_cas_is_in_explanation(capsys: pytest.CaptureFixture[s
         ("two-leaders-in-a-term", "register", ["n1 and n3 both led term 3"]),
         ("token-given-twice", "fenced-lock", ["the token 34 was given out twice"]),
         ("counter-guilty-read-not-named", "counter", [r"read -> 7 .* 10 ms\n", "6  read -> 5"]),
-        ("two-answers-not-named", "counter", [r"increment 1 -> 0 .* 4 us\n"]),
+        ("two-answers-not-named", "counter", [r"increment by 1 -> 0 .* 4 us\n"]),
         ("answer-said-not-to-matter", "counter", [r"add 1 -> 0 .* 8 us\n"]),
     ],
 )
@@ -71,7 +71,8 @@ def test_both_transactions_of_a_cycle_are_printed_in_full(
 ) -> None:
     code, text = run_check(capsys, "txn-core-text.jsonl", "--model", "multi-register")
     assert code == 1
-    assert "r 1 27, w 2 15, w 3 11 ok" in text and "w 1 27, r 3 11 ok" in text
+    assert "read key 1 -> 27, write 15 to key 2, write 11 to key 3 ok" in text
+    assert "write 27 to key 1, read key 3 -> 11 ok" in text
 
 
 def test_terminal_escapes_in_node_names_are_sanitized(capsys: pytest.CaptureFixture[str]) -> None:

@@ -31,12 +31,25 @@ from weaklink.harness.history.op import Op, fail, info, invoke, ok
         ("write", 7, [5, 7], "write 7 was acknowledged", "write 7 → token 5"),
         ("write", 1, [1, 1], "write 1 was acknowledged", "write 1 → [1, 1]"),
         ("write", 1, [None, 1], "write 1 was acknowledged", "write 1 → [null, 1]"),
-        ("increment", 1, 1, "increment 1 returned 1", "increment 1 → 1"),
-        ("increment", 1, None, "increment 1 was acknowledged", "increment 1 ✓"),
+        ("increment", 1, 1, "increment 1 returned 1", "increment by 1 → 1"),
+        ("increment", 1, None, "increment 1 was acknowledged", "increment by 1 ✓"),
+        (
+            "insert",
+            [4, [None, 9]],
+            None,
+            "insert key 4 into table 2 was acknowledged",
+            "insert key 4 into table 2 ✓",
+        ),
         ("read", None, {"token": 1}, 'read returned {"token": 1}', 'read → {"token": 1}'),
         ("exists", "a", False, 'exists "a" returned false', "exists a → false"),
         ("pop", None, None, "pop found nothing", "pop → nothing"),
-        ("txn", [["r", "x", None]], [["r", "x", 1]], 'txn (r "x" 1) was committed', "r x 1 ✓"),
+        (
+            "txn",
+            [["r", "x", None]],
+            [["r", "x", 1]],
+            'txn (r "x" 1) was committed',
+            "read key x → 1 ✓",
+        ),
         (
             "setData",
             ["/a", 5, 2],
@@ -113,9 +126,11 @@ def test_transaction_labels_list_micro_operations() -> None:
         format_call_label(Call(long, ok(long, [["r", "y", list(range(30))]] * 4))),
     ]
     assert labels == [
-        "append x 3, r y [1, 2] ✓", "append x 3, r y ?", "append x 3, r y ✗ aborted",
-        "r y [..., 27, 28, 29] (30), " * 2 + "r y [..., 27, 28, 29] (30) and 1 more ✓",
-    ]  # fmt: skip
+        "append 3 to key x, read key y → [1, 2] ✓",
+        "append 3 to key x, read key y ?",
+        "append 3 to key x, read key y ✗ aborted",
+        ", ".join(["read key y → [..., 29] (30 items)"] * 3) + " and 1 more ✓",
+    ]
 
 
 def test_long_values_are_truncated() -> None:

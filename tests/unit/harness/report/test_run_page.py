@@ -199,7 +199,7 @@ def test_long_transaction_is_embedded_in_full(tmp_path: Path) -> None:
     builder = AnomalyBuilder()
     builder.add_op(0, "txn", [["w", key, 7] for key in range(20)], 1 * MS, 2 * MS)
     (op,) = read_page_data(write_page(tmp_path, builder.build_history())).ops
-    assert all(f"w {key} 7" in op.facts["in full"] for key in range(20))
+    assert all(f"write 7 to key {key}" in op.facts["in full"] for key in range(20))
 
 
 def test_logged_maelstrom_messages_become_arrows(tmp_path: Path) -> None:

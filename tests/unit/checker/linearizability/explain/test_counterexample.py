@@ -11,7 +11,7 @@ from tests.support.generators import unique_collections
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
-from weaklink.checker.linearizability.explain.messages.stories import PROOF_ONLY_NOTE
+from weaklink.checker.linearizability.explain.messages.stories import CYCLE_NOTE
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
@@ -110,7 +110,10 @@ def test_collection_counterexamples_are_not_linearizable(name: str, seeds: Seeds
             at for e in anomaly.edges for at in (e.source, e.target)
         }
         assert anomaly.verified is True and len(shown) <= 8, (anomaly, history.ops)
-        if not anomaly.start_states and set(anomaly.notes) <= {PROOF_ONLY_NOTE}:
+        needs_others = any(
+            note == CYCLE_NOTE or "may also depend" in note for note in anomaly.notes
+        )
+        if not anomaly.start_states and not needs_others:
             model = MODELS[name]()
             assert not linearizability.is_linearizable(
                 model, counterexample_history(history, anomaly)

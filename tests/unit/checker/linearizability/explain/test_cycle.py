@@ -320,4 +320,8 @@ def test_lost_value_has_no_cycle_if_an_unanswered_dequeue_may_have_taken_it() ->
     )
     (anomaly,) = TotalQueueChecker().check(history, UnlimitedBudget()).anomalies
     assert not anomaly.edges
-    assert anomaly.notes == ("The other dequeues are too few to have removed all missing values.",)
+    assert anomaly.notes == (
+        "A enqueued 1, and B left the queue empty. So each acknowledged value had to be delivered, "
+        "but no response accounts for 2 of them.",
+        "The other dequeues are too few to have removed all missing values.",
+    )
