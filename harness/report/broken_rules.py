@@ -97,10 +97,8 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     ),
     "Opening a session is an entry in the log. Each of the session's requests must be answered "
     "from a state that has this entry.": (FindingCode.STATE_OLDER_THAN_SESSION,),
-    "Every change, including the close of a session, must get a new position in the log, "
-    "after that of all requests that were answered before it began.": (
-        FindingCode.WRITES_REORDERED,
-    ),
+    "A change, such as a write or the close of a session, must take effect after every request "
+    "that was answered before it began.": (FindingCode.WRITES_REORDERED,),
     "A session's requests must take effect in the order in which it sent them.": (
         FindingCode.SESSION_WRITES_REORDERED,
         FindingCode.SESSION_WRITE_SKIPPED,
