@@ -481,7 +481,9 @@ def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
             f"client in line, and {proof.name(second)} was ahead of {proof.name(first)} throughout."
         )
         headline = "a client took the lock while another was ahead of it in line (mutual exclusion)"
-        yield proof.build(replace(vocab.two_holders_rule, headline=headline), message)
+        yield proof.build(
+            replace(vocab.two_holders_rule, name="out of turn", headline=headline), message
+        )
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:

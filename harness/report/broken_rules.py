@@ -159,9 +159,8 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     ),
     "Writes are never undone. A read may be stale, but if it sees a write, it must see all "
     "that were acknowledged before that one began.": (FindingCode.EARLIER_WRITE_MISSING,),
-    "All readers must agree on the order of two writes, even to different keys.": (
-        FindingCode.LONG_FORK,
-    ),
+    "Each read sees all its keys at one moment, and all readers must agree on the order of "
+    "two writes.": (FindingCode.LONG_FORK,),
     "Each transaction looks for the key in two tables, and inserts it into one only if both "
     "lack it. At most one may succeed.": (FindingCode.WRITE_SKEW,),
 }

@@ -159,10 +159,11 @@ def find_failed_write(history: History, op_id: int, wanted: Any) -> tuple[int | 
             break
         if call.is_failed and writes_value(call.invoke, wanted):
             error_text = "" if call.last_op.error is UNSET else f" ({call.last_op.error})"
+            verb = "write" if call.invoke.f in formatting.WRITE_OPS else "add"
             return (
                 i,
                 f"which only the failed {call.invoke.f} by {format_process(call)}{error_text} "
-                "tried to write",
+                f"tried to {verb}",
             )
     return None, ""
 

@@ -515,7 +515,7 @@ def ok_with_result(
     ("model", "parts", "expected"),
     [
         ("set", [FAILED_ADD, ok_with_result(2, 3, 0, "read", None, [1])],
-         "with 1, which only the failed add by process 0 tried to write"),
+         "with 1, which only the failed add by process 0 tried to add"),
         ("cas-register",
          [ok_op(0, 9, 0, "write", 2), FAILED_CAS_WITH_MATCH, ok_op(10, 11, 0, "write", 2)],
          "though that is the value it compared with"),

@@ -121,9 +121,9 @@ def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     shown = {by_index[index] for index in anomaly.counterexample}
     omitted = set(attempts) - shown
     assert not has_valid_order(shown, omitted)
-    written = [
-        value for op in set(attempts) - {marked} if op.start < marked.end for value in op.written
-    ]
+    earlier = [op for op in set(attempts) - {marked} if op.start < marked.end]
+    # A compare-and-set from a value to itself cannot be the origin of that value.
+    written = [value for op in earlier for value in op.written if op.value != (value, value)]
     if not any(map(marked.accepts, [None, *written])):
         return anomaly  # The value had not been written, which test_cycle.py covers.
     # From the initial state, this needs the write behind each value that is read.
