@@ -26,6 +26,7 @@ from bench.papers.experiment import (
 )
 from bench.papers.message_counts import count_messages
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.node_state import NodeId
 
 SEEDS = range(1, 11)
@@ -119,9 +120,14 @@ def _measure_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
 
 
 def _collect_acknowledged_writes(run: ExperimentRun) -> set[str]:
-    """Return the `repr` of (key, value) for each acknowledged write. Values are unique."""
+    """Return the `repr` of (key, value) for each acknowledged write. Values are unique.
+
+    The nodes' logs are dumped after the final reads. The service check's later writes are left out.
+    """
+    stages = run.history.observations(STAGE_F)
+    final_reads_time = next(op.time for op in stages if op.value == RunStage.FINAL_READS)
     writes = set()
-    for call in run.ok_calls("write", "cas"):
+    for call in run.ok_calls("write", "cas", until=final_reads_time):
         value = call.invoke.value if call.invoke.f == "write" else call.invoke.value[1]
         writes.add(repr((call.invoke.key, value)))
     return writes

@@ -50,7 +50,7 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
         except (paramiko.SSHException, EOFError, OSError) as error:
             problem = f"the SSH handshake with {host.host}:{host.port} failed"
             raise InfrastructureError(
-                f"{host.name}: {problem} ({error or 'connection closed'})",
+                f"{host.name}: {problem} ({str(error) or 'connection closed'})",
                 code=ErrorCode.SSH_CONNECT_FAILED,
                 host=host.name,
             ) from None

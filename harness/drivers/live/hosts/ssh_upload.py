@@ -103,7 +103,7 @@ def run_ssh_command(
         code = channel.recv_exit_status()
         channel.close()
     except (paramiko.SSHException, OSError, EOFError) as error:
-        problem = f"`{command.split()[0]}` could not be run ({error or 'no response'})"
+        problem = f"`{command.split()[0]}` could not be run ({str(error) or 'no response'})"
         raise InfrastructureError(
             f"{host}: {problem}: check that the SSH user is allowed to run commands",
             code=ErrorCode.COMMAND_FAILED,
