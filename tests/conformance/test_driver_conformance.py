@@ -41,7 +41,7 @@ def test_faults_work_alike_with_limited_bandwidth(driver: Any, group: str, tmp_p
     run_conformance_checks(driver, tmp_path, *CONFORMANCE_CHECKS[group], options=options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("driver", DRIVERS)
-@pytest.mark.quick
 def test_pipelined_processes_share_one_client(driver: Any, tmp_path: Path) -> None:
     run_conformance_checks(driver, tmp_path, check_pipelined_processes_share_client, pipeline=2)

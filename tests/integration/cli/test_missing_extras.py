@@ -44,6 +44,7 @@ def work_in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 def test_commands_and_public_names_load_without_extras() -> None:
     command = [sys.executable, "-c", USE_EVERY_ENTRY_POINT, *OPTIONAL_MODULES]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)

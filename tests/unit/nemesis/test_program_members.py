@@ -14,6 +14,7 @@ from tests.support.fakes.nemesis_cluster import (
 from weaklink.harness.base.durations import SECOND
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_no_member_is_wiped_and_all_return_whatever_the_outcomes(seed: int) -> None:
     cluster = FakeFaultCluster(5, seed=seed)

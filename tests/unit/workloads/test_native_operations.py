@@ -117,6 +117,7 @@ def run_and_check(name: str, seed: int, bug_probability: float = 0, **options: A
     return checker.check(History(ops), UnlimitedBudget())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["queue", "counter", "bank", "lock"])
 def test_correct_store_is_valid_despite_lost_responses(name: str, seeds: Seeds) -> None:
     for seed in seeds(10):

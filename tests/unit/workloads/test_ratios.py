@@ -31,6 +31,7 @@ def first_action(op: Op) -> str:
     return str(op.value[0][0]) if op.f == "txn" else op.f
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ratio", [0.2, 0.5])
 @pytest.mark.parametrize(("name", "option"), CASES)
 def test_ratio_is_the_fraction_of_operations(name: str, option: str, ratio: float) -> None:

@@ -30,12 +30,8 @@ CORRECT = (
     Behavior.FIRST_ELECTION,
 )
 BROKEN = tuple(behavior for behavior in Behavior if behavior not in CORRECT)
-# `make test` simulates every behavior once for each system, with these faults and clients.
-QUICK_SETTINGS = (
-    ("raft", "same-node", "in-turn"),
-    ("zookeeper", "other-node", "pinned"),
-    ("craq", "no-fault", "failing-over"),
-)
+# `make test` simulates every behavior once, with this system, fault and kind of client.
+QUICK_SETTING = ("raft", "same-node", "in-turn")
 SLOW_LIVE_CASES = (
     "program/live/register/fatal-signal/other-node/pinned",
     "adapter/live/append/leader-only-reads/same-node/pinned",
@@ -50,7 +46,7 @@ def list_params(behaviors: tuple[Behavior, ...]) -> list[object]:
     params: list[object] = []
     for combination in list_combinations(behaviors):
         marks = []
-        if (combination.system, combination.context, combination.clients) in QUICK_SETTINGS:
+        if (combination.system, combination.context, combination.clients) == QUICK_SETTING:
             marks = [pytest.mark.quick]
         if combination.driver == "live":
             suite = pytest.mark.slow if str(combination) in SLOW_LIVE_CASES else pytest.mark.real

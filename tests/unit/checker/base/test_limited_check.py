@@ -166,6 +166,7 @@ def test_overridden_check_method_is_not_bypassed() -> None:
     assert result.message == "overridden"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kind", [kind for kind in GENERATED_CASES if kind.endswith(("few", "transactions"))]
 )

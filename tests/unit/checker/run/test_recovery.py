@@ -67,6 +67,7 @@ LASTING_DEFECTS: dict[str, tuple[StoreScript, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["register", FIXED_KEYS], ids=["new keys", "fixed keys"])
 @pytest.mark.parametrize("error", ["status-500", "timeout"])
 @pytest.mark.parametrize("defect", LASTING_DEFECTS)

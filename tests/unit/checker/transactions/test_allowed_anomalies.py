@@ -66,6 +66,7 @@ def test_allowed_anomaly_alone_passes_with_a_qualified_statement(kind: str) -> N
     assert "only if the allowed anomalies are ignored" in result.data["statement"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "other"),
     [pair for pair in product(READ_ANOMALIES, READ_ANOMALIES | CYCLES) if pair[0] != pair[1]],

@@ -50,6 +50,7 @@ SESSION_CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", SESSION_CASES)
 def test_history_violates_exactly_the_expected_levels(case: str) -> None:
     sessions, violated = SESSION_CASES[case]

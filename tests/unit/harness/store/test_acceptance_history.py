@@ -37,6 +37,7 @@ def test_documented_number_of_passes_is_needed(failed: int, passed: int, needed:
     assert entry.passes_needed == needed - 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", [0.01, 0.05, 0.2])
 def test_unfixed_failure_is_rarely_called_fixed_within_thirty_nights(rate: float) -> None:
     rng = Random(0)

@@ -64,6 +64,7 @@ def fail_old_orders(error: Any, until_ms: int = 10**9) -> Responder:
     return lambda at, created: error if created < KILL_MS < at < until_ms else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize(
     ("error", "options", "verdict"),

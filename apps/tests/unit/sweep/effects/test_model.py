@@ -53,6 +53,7 @@ def test_checker_agrees_with_independent_model(seeds: Seeds, count: int) -> None
     assert {name: seen[name] for name in REQUIRED if seen[name] < count // 1000} == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [CaseKind.DOUBLE_SUBMIT, CaseKind.BACKLOG])
 def test_checker_agrees_with_the_model_on_several_requests(seeds: Seeds, kind: CaseKind) -> None:
     for seed in seeds(40):

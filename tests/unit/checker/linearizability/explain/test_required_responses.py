@@ -199,6 +199,7 @@ def vary_response(explained: ExplainedHistory, at: int) -> Iterator[History]:
         yield history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_cited_responses_suffice_to_prove_violation(cases: Iterator[ExplainedHistory]) -> None:
     for explained in cases:

@@ -112,6 +112,7 @@ def test_known_hard_histories_take_few_slices(case: str, name: str) -> None:
     assert verdict is not None and verdict.valid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", repeated_values.OPERATIONS_BY_MODEL)
 @pytest.mark.parametrize("values", [1, 2, 5, 60])
 def test_random_repeated_value_histories_take_few_slices(name: str, values: int) -> None:

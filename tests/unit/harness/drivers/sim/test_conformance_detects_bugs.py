@@ -300,6 +300,7 @@ SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "replacement", "check"),
     SEEDED_BUGS,

@@ -82,6 +82,7 @@ def test_declared_text_reaches_a_configuration_file_and_its_secret_is_not_saved(
     }
 
 
+@pytest.mark.slow
 def test_settings_of_services_are_declared_by_their_paths() -> None:
     declared = {
         "services.db.etcd.snapshot_every": [10],

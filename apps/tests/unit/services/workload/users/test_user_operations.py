@@ -103,6 +103,7 @@ def summarize(op: Op) -> str:
     return f"{op.type} {op.code or ''}".strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "script", "expected"),
     [
