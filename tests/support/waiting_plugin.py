@@ -1,8 +1,8 @@
 """A pytest plugin that keeps the tests that wait for real time apart from those that compute.
 
 A test marked `live` starts real processes, whose timeouts expire if other tests keep the CPU busy.
-With several workers, the computing tests therefore run first, and the live tests afterwards. A lock
-makes the first live test wait until the last computing test has ended.
+With several workers, the computing tests are therefore handed out first, and the live tests last. A
+lock keeps a test of one kind from running while one of the other kind does.
 
 A test that `needs` a server or a host is live without the marker. So are those in LIVE_DIRECTORIES,
 and end-to-end tests whose parameter `driver` is "live".

@@ -46,9 +46,9 @@ def test_computes_in_group():
     log("computing")
 
 def test_computes():
-    log("computing")
+    log("begins")
     time.sleep(1)  # Gives the other worker a chance to start a live test too early.
-    log("computing")
+    log("ends")
 """
 
 
@@ -94,7 +94,17 @@ def test_shards_together_run_each_test_once_and_record_its_duration(tmp_path: Pa
     assert recorded_files == {"quick": files, "real": files, "slow": files}
 
 
-def test_live_tests_start_after_the_last_computing_test_has_ended(tmp_path: Path) -> None:
-    (tmp_path / "test_logging.py").write_text(LOGGING_TESTS)
-    run_pytest(tmp_path, "-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
-    assert (tmp_path / "events").read_text().split() == ["computing"] * 3 + ["live"] * 5
+def list_events(directory: Path, workers: int) -> list[str]:
+    (directory / "test_logging.py").write_text(LOGGING_TESTS)
+    run_pytest(directory, "-n", str(workers), "--dist", "loadgroup", "--no-loadscope-reorder")
+    return (directory / "events").read_text().split()
+
+
+def test_live_tests_are_handed_out_last(tmp_path: Path) -> None:
+    assert list_events(tmp_path, workers=1) == ["computing", "begins", "ends"] + ["live"] * 5
+
+
+def test_no_live_test_runs_while_a_test_computes(tmp_path: Path) -> None:
+    events = list_events(tmp_path, workers=2)
+    assert events.count("live") == 5
+    assert "live" not in events[events.index("begins") : events.index("ends")]
