@@ -77,7 +77,7 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     "No client may pass the barrier before all participants have arrived.": (
         FindingCode.BARRIER_ENTERED_EARLY,
     ),
-    "No client may go on from a round before all participants have finished it.": (
+    "No client may leave a round before all participants have finished it.": (
         FindingCode.BARRIER_LEFT_EARLY,
         FindingCode.BARRIER_ROUNDS_OVERLAP,
     ),

@@ -391,7 +391,7 @@ class _AnomalyTimeline:
                 _LegendEntry("a fault was active, or was being healed", style, IntervalShape.BAR)
             )
         if self._events:
-            meaning = "an event that the client was told of"
+            meaning = "an event that the client received"
             entries.append(_LegendEntry(meaning, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT))
         return entries
 

@@ -89,11 +89,11 @@ class _PlacedInterval:
         center = (self.start + self.end) / 2
         self.label = _place_text(interval.label, interval.font, center, left, right)
         self.tag = _place_text(interval.tag, _TAG_FONT, center, left, right)
-        room = self.end - self.start
+        inner_width = self.end - self.start
         if interval.shape is IntervalShape.OPEN_BAR:
-            room -= 2 * _ARROWHEAD_LENGTH
+            inner_width -= 2 * _ARROWHEAD_LENGTH
         self.is_label_inside = (
-            len(self.label.lines) == 1 and self.label.right - self.label.left <= room
+            len(self.label.lines) == 1 and self.label.right - self.label.left <= inner_width
         )
         self.height_above = 0.0 if self.is_label_inside else self.label.height + 2
         self.height_below = self.tag.height + 6 if interval.tag else 0.0

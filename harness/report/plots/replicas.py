@@ -160,7 +160,7 @@ def plot_elements(
 
 
 def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
-    """Put faults into rows of one kind each, so that a bar with no room for a label has a name."""
+    """Put faults into rows of one kind each, so that a bar too short for a label has a name."""
     rows = []
     for kind in dict.fromkeys(fault.kind for fault in faults):
         same_kind = [fault for fault in faults if fault.kind == kind]
