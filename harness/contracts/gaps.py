@@ -27,6 +27,7 @@ class GapCode(StrEnum):
     NODE_NOT_SERVING = "node-not-serving"
     MEMBERSHIP_NOT_RESTORED = "membership-not-restored"
     MEMBER_EXIT_UNEXPLAINED = "member-exit-unexplained"
+    EXITS_DURING_STALLS = "exits-during-stalls"
     NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"
     ADAPTER_TASK_FAILED = "adapter-task-failed"
 

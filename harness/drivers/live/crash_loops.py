@@ -29,14 +29,20 @@ class CrashLoopDetector:
     def __init__(self, recovery_time_s: float = 0) -> None:
         self.aftermath_s = max(recovery_time_s, MIN_FAULT_AFTERMATH_S)
         self._last_fault_s = -math.inf
+        self._last_stall_s = -math.inf
         self._started_s: dict[NodeId, float] = {}
         self._unexplained_exits: Counter[NodeId] = Counter()
+        self._exits_during_stalls: Counter[NodeId] = Counter()  # With no other fault.
         self._stable_at_s: dict[NodeId, float] = {}
         self.found_loop = False
 
     def record_fault(self, now_s: float) -> None:
-        """Note that a fault began, ended or is active."""
+        """Note that a fault other than `stall` began, ended or is active."""
         self._last_fault_s = now_s
+
+    def record_stall(self, now_s: float) -> None:
+        """Note that a `stall` fault began, ended or is active."""
+        self._last_stall_s = now_s
 
     def record_start(self, node: NodeId, now_s: float) -> None:
         """Note that a node's process has started."""
@@ -60,10 +66,26 @@ class CrashLoopDetector:
             self._stable_at_s[node] = now_s + lifetime_s + STABILITY_MARGIN_S
         if is_explained:
             return False
+        if started_s < self._last_stall_s + self.aftermath_s:
+            self._exits_during_stalls[node] += 1
+            return False
         self._unexplained_exits[node] += 1
         is_loop = self._unexplained_exits[node] == MAX_UNEXPLAINED_EXITS + 1
         self.found_loop |= is_loop
         return is_loop
+
+    def count_doubtful_loops(self) -> dict[NodeId, int]:
+        """Return the number of exits of each node that is in a crash loop unless stalls explain it.
+
+        Stalls are meant to expose races, which often end in an exit. But a correct program may also
+        exit when a stall makes it miss a deadline, so neither verdict would be certain.
+        """
+        counts = {}
+        for node, during_stalls in self._exits_during_stalls.items():
+            unexplained = self._unexplained_exits[node]
+            if unexplained <= MAX_UNEXPLAINED_EXITS < unexplained + during_stalls:
+                counts[node] = unexplained + during_stalls
+        return counts
 
     def is_undecided(self, now_s: float) -> bool:
         """Return whether a node exited so recently that it may be in a crash loop."""

@@ -67,6 +67,7 @@ from weaklink.harness.contracts.nemesis import (
     ResetConnections,
     ShapeLinks,
     StartCommand,
+    StallAction,
     StartNode,
     TerminateNode,
     command_ended_state,
@@ -634,7 +635,9 @@ class ExternalCluster(LiveCluster):
     async def _are_others_healthy(self, exited: set[NodeId]) -> bool:
         """Return whether no fault is active, and all nodes but `exited` are ready members."""
         others = [member for node, member in self._nodes.items() if node not in exited]
-        if self._has_disturbing_fault() or not all(peer.is_active() for peer in others):
+        if self._has_disturbing_fault() or self._has_stalls():
+            return False
+        if not all(peer.is_active() for peer in others):
             return False
         if not all(map(self.administrator.is_full_member, self._nodes)):
             return False
@@ -665,6 +668,8 @@ class ExternalCluster(LiveCluster):
         """
         if self._has_disturbing_fault():
             self._crash_loops.record_fault(time.monotonic())
+        elif self._has_stalls():
+            self._crash_loops.record_stall(time.monotonic())
         if not self._crash_loops.record_exit(node, time.monotonic()):
             return
         if error.code == ErrorCode.PORT_IN_USE:
@@ -679,12 +684,14 @@ class ExternalCluster(LiveCluster):
     def _has_disturbing_fault(self) -> bool:
         """Return whether any active fault could explain why a healthy node exits.
 
-        Network, clock, disk and stall faults count, and so does a paused node. A killed node counts
-        only if it has a port that other nodes may connect to.
+        Network, clock and disk faults count, and so does a paused node. A killed node counts only
+        if it has a port that other nodes may connect to.
         """
         if self.link_fault_tags:
             return True
         for node, fault in self.node_faults.active:
+            if fault == THREADS_STALLING:
+                continue
             if fault != DISK_CORRUPTED:
                 return True
             # Corruption matters only while a node that the others need is not running.
@@ -695,6 +702,9 @@ class ExternalCluster(LiveCluster):
             member.paused or (member.killed and self._listens(name))
             for name, member in self._nodes.items()
         )
+
+    def _has_stalls(self) -> bool:
+        return any(fault == THREADS_STALLING for _, fault in self.node_faults.active)
 
     def _listens(self, node: NodeId) -> bool:
         return bool(self.network.addresses[node].ports)
@@ -708,7 +718,9 @@ class ExternalCluster(LiveCluster):
         super().record_action(action)
         if isinstance(action, DropLinks | ShapeLinks):
             self._faulty_links[action.tag] = action.links
-        if not isinstance(action, KillNode | TerminateNode | StartNode) or self._listens(
+        if isinstance(action, StallAction):
+            self._crash_loops.record_stall(time.monotonic())
+        elif not isinstance(action, KillNode | TerminateNode | StartNode) or self._listens(
             action.node
         ):
             self._crash_loops.record_fault(time.monotonic())
@@ -866,6 +878,7 @@ class ExternalCluster(LiveCluster):
             node for node in self._nodes if self.system.service_of(node).capabilities.has_terms
         ]
         gaps = [*self._adapter_failures.find_gaps(voters), *self._find_exit_gaps()]
+        gaps += self._find_crash_loop_gaps()
         gaps += self.administrator.find_gaps()
         if self._has_lagging_replica():  # `convergence` reports it too, unless it is turned off.
             message = "the final reads were omitted, because a replica was still catching up"
@@ -889,6 +902,16 @@ class ExternalCluster(LiveCluster):
                 message = f"{node} stayed down after an unfinished membership change"
                 gaps.setdefault(node, _make_exit_gap(node, message, error))
         return list(gaps.values())
+
+    def _find_crash_loop_gaps(self) -> list[Gap]:
+        return [
+            Gap(
+                GapCode.EXITS_DURING_STALLS,
+                f"{node} crashed {count} times, and no fault but `stall` explains that",
+                f"Read {node}/node.log to see whether a race caused the exits, or a timeout.",
+            )
+            for node, count in self._crash_loops.count_doubtful_loops().items()
+        ]
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return notes for the user about problems that did not end the run.

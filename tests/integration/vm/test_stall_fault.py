@@ -11,6 +11,7 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -19,12 +20,10 @@ from weaklink.harness.store.run_directory import load_run
 pytestmark = [pytest.mark.slow, pytest.mark.needs("driver: vm")]
 
 SERVER = [sys.executable, "-I", "-S", str(ROOT / "docs/examples/kvd.py")]
+SERVER_ARGUMENTS = ["--id", "{node}", "--listen", "{address}:{client}", "--data", "{data}"]
 SYSTEM = {
     # The shell stays, so the server is a child of the process that Weaklink starts.
-    "command": [
-        *("sh", "-c", '"$@" & wait', "sh", *SERVER),
-        *("--id", "{node}", "--listen", "{address}:{client}", "--data", "{data}"),
-    ],
+    "command": ["sh", "-c", '"$@" & wait', "sh", *SERVER, *SERVER_ARGUMENTS],
     "healthcheck": {"get": "/health"},
     "client": {
         "http": {
@@ -72,3 +71,39 @@ def test_stalls_cover_a_child_process_across_a_restart_until_they_heal(tmp_path:
     heals = [event for event in nemesis_events(history) if event.f == "stop-stall"]
     first, second = (event.evidence["stalls"] for event in heals if event.state == "healed")
     assert first > second > 0  # Each fault counts only its own stalls.
+
+
+@pytest.mark.parametrize(
+    ("crashes", "has_stalls", "exit_code", "gaps"),
+    [
+        (0, True, EXIT_OK, []),
+        (3, True, EXIT_UNKNOWN, ["exits-during-stalls"]),
+        (3, False, EXIT_FAILED, []),
+    ],
+)
+def test_stalls_neither_excuse_nor_confirm_a_crash_loop(
+    crashes: int, has_stalls: bool, exit_code: int, gaps: list[str], tmp_path: Path
+) -> None:
+    script = (
+        f'echo >> starts; [ $(wc -l < starts) -gt {crashes} ] && exec "$@"; '
+        '"$@" & sleep 2; kill $!; exit 1'
+    )
+    plan = {
+        "system": {
+            **SYSTEM,
+            "command": ["sh", "-c", script, "sh", *SERVER, *SERVER_ARGUMENTS],
+            "restart": "always",
+        },
+        "driver": "vm",
+        "nodes": 1,
+        "workload": {"name": "register", "keys": 1},
+        "nemesis": [{"fault": "stall", "targets": "n1", "at": "0s"}] if has_stalls else [],
+        "time_limit": "15s",
+        "concurrency": 1,
+        "rate": 30,
+    }
+    options = RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES)
+    result = run_plan(load_plan(plan), options)
+    assert result.exit_code == exit_code, result.summary
+    assert [gap.code for gap in result.gaps] == gaps
+    assert ("Crash loop" in result.summary) == (exit_code == EXIT_FAILED)

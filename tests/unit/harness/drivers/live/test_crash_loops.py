@@ -46,3 +46,27 @@ def test_fault_explains_exits_for_the_whole_recovery_time() -> None:
     detector = CrashLoopDetector(recovery_time_s=30)
     detector.record_fault(0)
     assert [at for at in range(1, 40, 2) if crash(detector, at)] == [35]
+
+
+def test_loop_during_stalls_is_neither_reported_nor_excused() -> None:
+    detector = CrashLoopDetector()
+    detector.record_stall(0)
+    assert not any(crash(detector, at) for at in (0, 2))
+    assert detector.count_doubtful_loops() == {}
+    assert not crash(detector, 20)
+    assert detector.count_doubtful_loops() == {"worker": 3}
+
+
+def test_loop_that_outlasts_the_stalls_is_reported_without_a_doubt() -> None:
+    detector = CrashLoopDetector()
+    detector.record_stall(0)
+    assert [at for at in range(0, 20, 2) if crash(detector, at)] == [14]
+    assert detector.count_doubtful_loops() == {}
+
+
+def test_another_fault_explains_exits_during_stalls() -> None:
+    detector = CrashLoopDetector()
+    detector.record_stall(0)
+    detector.record_fault(0)
+    assert not any(crash(detector, at) for at in (0, 2, 4))
+    assert detector.count_doubtful_loops() == {}
