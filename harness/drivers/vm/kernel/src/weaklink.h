@@ -22,6 +22,31 @@ struct weaklink_clock {
 	unsigned int reads_left;
 };
 
+/*
+ * The kernel and a stub take turns through a futex, which says whose turn it is. They share a CPU,
+ * so the woken side often preempts the other, and finishes its turn before that one has gone to
+ * sleep. This bit says that a side does sleep, which saves both system calls otherwise.
+ */
+#define WEAKLINK_HAS_WAITER 2
+
+/* Give the turn to the side `other`, and return whether that side must be woken. */
+static inline __attribute__((always_inline)) int
+weaklink_pass_turn(unsigned int *futex, unsigned int other)
+{
+	return __atomic_exchange_n(futex, other, __ATOMIC_SEQ_CST) & WEAKLINK_HAS_WAITER;
+}
+
+/* Return whether it is still the turn of the side `other`. If so, that side will wake the caller. */
+static inline __attribute__((always_inline)) int
+weaklink_must_wait(unsigned int *futex, unsigned int other)
+{
+	unsigned int seen = other;
+
+	return __atomic_compare_exchange_n(futex, &seen, other | WEAKLINK_HAS_WAITER, 0,
+					   __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST) ||
+	       seen == (other | WEAKLINK_HAS_WAITER);
+}
+
 struct uml_pt_regs;
 struct vm_area_struct;
 
