@@ -153,7 +153,7 @@ def _target_from_plan(
 ) -> _ShellTarget:
     """Return the system and hosts for a shell to start, as configured in a plan file."""
     nodes_override = () if node_count is None else (f"nodes={node_count}",)
-    plans = plan_loader.build_plans(
+    plans = plan_loader.build_plans_without_kernel(
         [path], plan_loader.PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
     )
     if len(plans) != 1:

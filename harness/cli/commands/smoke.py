@@ -38,7 +38,8 @@ _OUTCOME_LABELS = {"fail": "fail (no effect)", "info": "info (outcome unknown)"}
 def run_smoke_tests(names: Sequence[str], overrides: PlanOverrides, *, as_json: bool) -> int:
     """Perform and print a smoke run of each plan, and return the exit code."""
     exit_codes = []
-    for plan in list(map(make_smoke_plan, plan_loader.build_plans(names, overrides))):
+    built = plan_loader.build_plans_without_kernel(names, overrides)
+    for plan in list(map(make_smoke_plan, built)):
         result = run_in_user_namespace(run_smoke, plan)
         if as_json:
             error = {"error": asdict(result.error)} if result.error else {}

@@ -153,21 +153,31 @@ def _load_plan_or_system(path: Path, overrides: Sequence[str | FieldOverride]) -
 
 
 def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPlan]:
+    """Work like `build_plans_without_kernel`, and then build the kernel if a plan needs it."""
+    from weaklink.harness.runner.building.libraries import prepare_kernel
+
+    plans = build_plans_without_kernel(names, overrides)
+    for built in plans:
+        prepare_kernel(built.plan.driver)
+    return plans
+
+
+def build_plans_without_kernel(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPlan]:
     """Load plans by name, file or directory, and construct their systems, workloads and faults.
 
-    This imports any user code that the plans name, installs their packages, and builds the kernel
-    if they use the driver `vm`.
+    This imports any user code that the plans name, and installs their packages. It suffices for a
+    command that never boots a guest.
 
     Raises:
         UserError: If a plan is missing or invalid.
         InfrastructureError: If a plan needs a library that is not installed.
     """
     from weaklink.harness.runner.building.build import load_built_plan
-    from weaklink.harness.runner.building.libraries import prepare_dependencies
+    from weaklink.harness.runner.building.libraries import prepare_packages
 
     plans = _load_each(names, overrides, load_built_plan)
     for built in plans:
-        prepare_dependencies(built.plan, built.list_systems())
+        prepare_packages(built.plan, built.list_systems())
     return plans
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli import main
@@ -172,6 +173,24 @@ def test_loading_a_plan_to_run_builds_the_kernel_but_validating_does_not(linux: 
     assert not linux.cache.exists()
     build_plans(["raft-partition"], PlanOverrides("vm"))
     assert find_kernel()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", [["shell"], ["run", "--smoke"]])
+def test_command_that_runs_a_plan_live_does_not_build_the_kernel(
+    command: list[str], tmp_path: Path
+) -> None:
+    plan = "docs/examples/kvd.yaml"
+    missing_kernel = {**os.environ, KERNEL_VARIABLE: str(tmp_path / "absent")}
+    process = subprocess.run(
+        [sys.executable, "-m", main.__name__, *command, plan, "--set=driver=vm"],
+        cwd=ROOT,
+        env=missing_kernel,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+    )
+    assert process.returncode == 0, process.stdout + process.stderr
 
 
 def test_doctor_builds_the_kernel_only_on_request(linux: FakeLinux) -> None:
