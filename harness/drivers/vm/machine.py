@@ -11,6 +11,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
@@ -36,8 +37,8 @@ LAUNCHER_SCRIPT = Path(__file__).with_name("launcher.py")
 BOOT_DATE: Nanos = 1_798_761_600 * SECOND
 # A working guest reports to the host several times in each virtual second.
 SILENCE_LIMIT_S = 300
-# Each interruption follows ten seconds of the host's CPU time; see kernel/src/host_user.c.
-MAX_INTERRUPTIONS = 5
+# These take about two minutes of the host's CPU time; see kernel/src/spinning.c.
+MAX_INTERRUPTIONS = 2000
 MAX_PAYLOAD_BYTES = 1 << 20
 CONSOLE_TAIL_BYTES = 1 << 16
 CONSOLE_TAIL_LINES = 12
@@ -77,7 +78,7 @@ class GuestExit(Struct, frozen=True):
 
     Attributes:
         failure: Why it did not power off by itself, or None if it did.
-        interrupted_threads: The name of the thread for each time that the watchdog interrupted a
+        interrupted_threads: The distinct names of the threads that the watchdog interrupted in a
             loop without system calls. Such a run may not repeat.
         console: The end of what the kernel, init.py and the job's command printed.
     """
@@ -154,7 +155,7 @@ def run_guest(
                 problem = f"hung: it was silent for {SILENCE_LIMIT_S} s"
         text = _read_tail(console)
     failure = _describe_failure(job, problem, process.returncode, text)
-    return GuestExit(failure, tuple(session.interrupted_threads), text)
+    return GuestExit(failure, tuple(session.interruptions), text)
 
 
 class _RequestLoop:
@@ -167,7 +168,7 @@ class _RequestLoop:
         on_message: Callable[[GuestMessage], None],
         stop: GuestStop | None,
     ) -> None:
-        self.interrupted_threads: list[str] = []
+        self.interruptions: Counter[str] = Counter()  # By the name of the thread.
         self._job = job
         self._files = files
         self._on_message = on_message
@@ -197,10 +198,10 @@ class _RequestLoop:
                         channel.sendall(self._answer(request))
 
     def _note_interruption(self, thread: str) -> None:
-        self.interrupted_threads.append(thread)
-        if len(self.interrupted_threads) >= MAX_INTERRUPTIONS:
+        self.interruptions[thread] += 1
+        if self.interruptions.total() >= MAX_INTERRUPTIONS:
             raise _GuestFailedError(
-                f"hung: the thread {thread!r} loops without system calls, so no virtual time passes"
+                f"hung: the thread {thread!r} keeps looping without system calls"
             )
 
     def _answer(self, request: KernelRequest) -> bytes:

@@ -157,8 +157,16 @@ def test_panic_is_reported_with_its_reason() -> None:
 def test_loop_without_system_calls_is_interrupted_and_then_given_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.drivers.vm.machine.MAX_INTERRUPTIONS", 2)
+    monkeypatch.setattr("weaklink.harness.drivers.vm.machine.MAX_INTERRUPTIONS", 20)
     guest_exit = run_shell("while :; do :; done")
-    assert guest_exit.interrupted_threads == ("sh", "sh")
+    assert guest_exit.interrupted_threads == ("sh",)
     assert guest_exit.failure is not None
-    assert "the thread 'sh' loops without system calls" in guest_exit.failure.message
+    assert "the thread 'sh' keeps looping without system calls" in guest_exit.failure.message
+
+
+@pytest.mark.real
+def test_loop_that_waits_for_another_process_ends() -> None:
+    # The loop is interrupted about fifty times before the signal comes.
+    guest_exit = run_shell("trap exit USR1; (sleep 0.5; kill -USR1 $$) & while :; do :; done")
+    assert guest_exit.interrupted_threads == ("sh",)
+    assert guest_exit.failure is None

@@ -10,8 +10,6 @@
 #include <weaklink.h>
 
 #define CHANNEL_FD 0
-/* A thread that uses this much of the host's CPU without entering the kernel is interrupted. */
-#define SPIN_LIMIT_SECONDS 10
 /* See MAKE_PROCESS_CPUCLOCK in include/linux/posix-timers.h. */
 #define CPU_CLOCK_OF(pid) ((~(pid) << 3) | 2)
 
@@ -23,23 +21,25 @@ void weaklink_trap_rdtsc(void)
 }
 
 /*
- * Check a stub process that has not entered the kernel for a second of real time.
+ * Check a stub process that has not entered the kernel for a while, in real time.
  *
  * Virtual time stands still meanwhile, so a thread that spins until another thread acts would spin
  * forever. The limit is in CPU time, so that the host's load does not matter.
  */
-void weaklink_watch_stub(int pid, long long *first_cpu_seconds)
+void weaklink_watch_stub(int pid, long long *first_milliseconds)
 {
 	struct timespec used;
+	long long milliseconds;
 
 	if (waitpid(pid, NULL, WNOHANG | __WALL))
 		panic("the host killed one of the guest's processes");
 	/* The C library would use the vDSO, which executes RDTSC. */
 	if (syscall(SYS_clock_gettime, CPU_CLOCK_OF(pid), &used))
 		return;
-	if (*first_cpu_seconds < 0)
-		*first_cpu_seconds = used.tv_sec;
-	if (used.tv_sec - *first_cpu_seconds >= SPIN_LIMIT_SECONDS)
+	milliseconds = used.tv_sec * 1000LL + used.tv_nsec / 1000000;
+	if (*first_milliseconds < 0)
+		*first_milliseconds = milliseconds;
+	if (milliseconds - *first_milliseconds >= weaklink_spin_limit_milliseconds())
 		kill(pid, SIGALRM);
 }
 

@@ -138,11 +138,8 @@ void weaklink_leave_user(const struct weaklink_clock *clock, int signal)
 {
 	statistics.traps++;
 	clock_reads = CLOCK_READS_PER_SYSCALL - min(clock->reads_left, CLOCK_READS_PER_SYSCALL);
-	if (signal == SIGALRM) {
-		/* See weaklink_watch_stub. The place of this interruption does not repeat. */
-		weaklink_send(REQUEST_SPIN, 0, 0, current->comm, strlen(current->comm));
-		weaklink_sleep(10 * NSEC_PER_MSEC, TASK_INTERRUPTIBLE);
-	}
+	if (signal == SIGALRM) /* See weaklink_watch_stub. */
+		weaklink_interrupt_spin();
 }
 
 static bool only_manages_memory(int number)

@@ -15,6 +15,9 @@
 /* Each clock read advances the clock by this many nanoseconds. */
 #define WEAKLINK_CLOCK_STEP 256
 
+/* How often the kernel checks on a stub process that does not trap. */
+#define WEAKLINK_WATCH_NANOSECONDS 20000000
+
 /* Lets the vDSO answer `reads_left` clock reads without a system call. */
 struct weaklink_clock {
 	long long monotonic;
@@ -59,13 +62,17 @@ void weaklink_begin_syscall(int number);
 int weaklink_emulate_rdtsc(struct uml_pt_regs *regs);
 void weaklink_map_following_pages(struct vm_area_struct *vma, unsigned long address);
 
+/* spinning.c */
+int weaklink_spin_limit_milliseconds(void);
+void weaklink_interrupt_spin(void);
+
 /* stalls.c */
 void weaklink_note_wakeup(void);
 void weaklink_end_syscall(void);
 
 /* host_user.c */
 void weaklink_trap_rdtsc(void);
-void weaklink_watch_stub(int pid, long long *first_cpu_seconds);
+void weaklink_watch_stub(int pid, long long *first_milliseconds);
 void weaklink_host_write(const void *data, unsigned long length);
 void weaklink_host_read(void *data, unsigned long length);
 

@@ -32,7 +32,10 @@ def serve_requests(kind: RequestKind, time: int, stop_time: int) -> None:
 
 
 @pytest.mark.parametrize(("kind", "time"), [(RequestKind.SPIN, 50), (RequestKind.SEND, 200)])
-def test_guest_may_spin_or_be_late_only_after_the_stop(kind: RequestKind, time: int) -> None:
+def test_guest_may_spin_or_be_late_only_after_the_stop(
+    kind: RequestKind, time: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(machine, "MAX_INTERRUPTIONS", 5)  # The requests must fit into the socket.
     serve_requests(kind, time, stop_time=time)
     with pytest.raises(machine._GuestFailedError):
         serve_requests(kind, time, stop_time=time + 1)
