@@ -17,7 +17,7 @@ from msgspec.json import decode
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
@@ -76,6 +76,8 @@ MAX_LIVE_REPEATS = 4
 # How many seeds a candidate gets with the driver `vm`, where any change may alter the schedule.
 MIN_GUEST_SEEDS = 2
 MAX_GUEST_SEEDS = 5
+# Shrinking ends if this many trials cannot start, and none could.
+MAX_FAILED_STARTS = 3
 CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run, if time allows.
 CONFIRMATION_TIME_FRACTION = 1 / 3  # The most time that is reserved for those runs.
 # The fraction of the time that is reserved for shrinking the schedule of simulated programs.
@@ -192,6 +194,9 @@ def shrink_saved_run(
     such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved, and
     a note on the exception gives its path. `_start_stopwatch` explains how time is counted.
     `accepted_failures` is as in `RunOptions`, and keeps those from hiding the run's own failure.
+
+    Raises:
+        InfrastructureError: If no candidate can be run.
     """
     search_time_s = time_limit / SECOND
     stored = load_run(run_dir)
@@ -500,6 +505,8 @@ class _TrialRunner:
         self._saved_expect = saved_expect
         self._original = self.best = original
         self._required_repeats = MIN_LIVE_REPEATS
+        self._failed_starts = 0
+        self._has_finished_run = False
         self.run_count = 0
         self.accepted_failures = accepted_failures
 
@@ -566,7 +573,12 @@ class _TrialRunner:
         return self.run_once(plan)
 
     def run_once(self, plan: Plan) -> FailingRun | None:
-        """Run a plan without saving files. Return None unless it shows the failure being shrunk."""
+        """Run a plan without saving files. Return None unless it shows the failure being shrunk.
+
+        Raises:
+            InfrastructureError: If this machine seems unable to run any candidate, for example
+                because the program under test is missing.
+        """
         self.run_count += 1
         captured: list[tuple[History, Mapping[str, CheckResult]]] = []
         try:
@@ -582,8 +594,14 @@ class _TrialRunner:
                         on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )
+        except InfrastructureError:
+            self._failed_starts += 1
+            if self._failed_starts >= MAX_FAILED_STARTS and not self._has_finished_run:
+                raise
+            return None
         except (Exception, SystemExit, _TrialTimeout):  # The candidate is discarded.
             return None  # The candidate is invalid, or the system cannot run it.
+        self._has_finished_run = True
         if not self.reproduces_failure(outcome):
             return None
         return _make_failing_run(plan, *captured[0], outcome.metrics, self._signature)

@@ -211,8 +211,8 @@ def chaos(
 @click.option(
     "--max-time",
     metavar="DURATION",
-    help="Total time to search, such as 90s or 30m. Default: 10m for a live run, and otherwise "
-    "60s.",
+    help="Total time to search, such as 90s or 30m. Default: 60s for a simulated run, and "
+    "otherwise 10m.",
 )
 @results_dir_option
 def shrink(run: str, max_time: str | None, results_dir: Path) -> int:

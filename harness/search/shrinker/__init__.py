@@ -106,8 +106,10 @@ def shrink_run(
         )
         shrinker.try_plans(check_invariants_often(shrinker.best))
     elif plan.driver.is_deterministic:
-        # An earlier end is the change that is most likely to keep the guest's schedule.
-        shrinker.try_plans(truncate_after_failure(start, FAILURE_SLACK))
+        # Only an earlier end keeps the guest's schedule. The later faults must stay in the plan,
+        # because the cluster is prepared for them.
+        if truncated := truncate_after_failure(start, FAILURE_SLACK):
+            shrinker.try_plans(replace(plan, time_limit=truncated.time_limit))
         best = shrinker.best
         faults = extract_applied_faults(best.plan, best.history)
         shrinker.try_excerpts(replace(best, plan=replace(best.plan, nemesis=faults)))

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from itertools import count
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.targets import list_names
 from weaklink.harness.plan.schema import Plan
@@ -59,6 +64,45 @@ def test_stalls_are_narrowed_to_a_node_and_a_period_within_twenty_runs() -> None
     (stall,) = shrink_run(original, reproduce, lambda: len(tried) / 20).plan.nemesis
     assert [str(name) for name in list_names(get_targets(stall))] == ["n2"]
     assert get_fault_end(stall) - get_fault_start(stall) < SECOND / 2
+
+
+def test_run_is_ended_at_its_failure_even_if_that_needs_the_exact_schedule() -> None:
+    late_fault = {"fault": "partition", "at": "30s", "duration": "1s"}
+    stall = {**STALL, "at": "5s", "duration": "1s"}
+    plan = load_plan({**PLAN, "time_limit": "60s", "nemesis": [stall, late_fault]})
+
+    def reproduce(candidate: Plan) -> FailingRun | None:
+        if candidate.nemesis != plan.nemesis or candidate.seed != plan.seed:
+            return None
+        run = run_fake_guest(replace(candidate, nemesis=candidate.nemesis[:1]))
+        return run and replace(run, plan=candidate)
+
+    original = reproduce(plan)
+    assert original
+    clock = count()
+    shrunk = shrink_run(original, reproduce, lambda: next(clock) / 50).plan
+    assert RACE_TIME < shrunk.time_limit < RACE_TIME + SECOND
+
+
+@pytest.mark.parametrize("finished_runs", [0, 1])
+def test_error_is_raised_only_if_no_candidate_can_run(
+    finished_runs: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original = run_fake_guest(load_plan(PLAN))
+    assert original
+    trials = _GuestTrialRunner("", original, timeout_s=1)
+
+    def run_plan(*_: object) -> SimpleNamespace:
+        if trials.run_count > finished_runs:
+            raise InfrastructureError(
+                "n1 needs the program ./server", code=ErrorCode.DEPENDENCY_MISSING
+            )
+        return SimpleNamespace(results={})
+
+    monkeypatch.setattr("weaklink.harness.search.shrink.run_plan", run_plan)
+    with nullcontext() if finished_runs else pytest.raises(InfrastructureError, match="server"):
+        for _ in range(5):
+            assert trials(original.plan) is None
 
 
 @pytest.mark.parametrize("failing_attempt", [1, 2])
