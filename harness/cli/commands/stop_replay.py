@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.progress import show_run_progress
@@ -61,7 +62,7 @@ def format_banner(stopped: StoppedReplay, *, is_shell: bool) -> str:
 
     is_up = any(node.name == point.node and node.pids for node in stopped.nodes)
     place = f"in {point.node}" if is_up else "in the clients' network"
-    lines = [f"Stopped at {format_time(point.time)}, {place}"]
+    lines = [f"Stopped at {_format_stop_time(point.time)}, {place}"]
     width = max(len(label) for label, _ in rows)
     lines += [f"  {label:<{width}}  {text}" for label, text in rows]
     if is_shell and stopped.variables:
@@ -71,3 +72,8 @@ def format_banner(stopped: StoppedReplay, *, is_shell: bool) -> str:
         "Virtual time passes while a command runs, but not at a prompt.",
     ]
     return "\n".join(lines)
+
+
+def _format_stop_time(time: Nanos) -> str:
+    """Show microseconds if the time has any, because a race may be over within a millisecond."""
+    return f"{time / SECOND:.6f} s" if time % MS else format_time(time)
