@@ -26,6 +26,7 @@ program = [
     (launcher.BPF_RETURN, 0, 0, launcher.SECCOMP_RET_ALLOW),
 ]
 launcher.build_filter = lambda: b"".join(struct.pack("<HBBI", *line) for line in program)
+launcher.enter_landlock_domain = lambda: None  # It would deny all files.
 launcher.install_filter()
 status = examine_vm_driver()
 print(status.available, *status.install_hints)
@@ -53,11 +54,14 @@ def test_missing_kernel_is_not_built(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert not (tmp_path / "cache").exists()
 
 
-@pytest.mark.parametrize("denied", ["personality", "memfd_create", "execveat"])
-def test_denied_system_call_is_found_without_a_kernel(
-    denied: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("denied", "is_needed"),
+    [("personality", True), ("memfd_create", True), ("execveat", True), ("timer_create", False)],
+)
+def test_system_call_that_the_launcher_needs_is_found_without_a_kernel(
+    denied: str, is_needed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv(KERNEL_VARIABLE, raising=False)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     output = subprocess.check_output([sys.executable, "-c", SANDBOX_SCRIPT, denied], text=True)
-    assert output.startswith("False allow seccomp and personality")
+    assert output.startswith("False allow seccomp and personality") == is_needed
