@@ -27,8 +27,6 @@ MARK_VARIABLE = "WEAKLINK_NODE"  # The environment variable that holds the mark.
 STOP_TIMEOUT_S = 5.0  # Also applies to resuming.
 # Generous, because a process that is blocked on a slow disk cannot exit until its I/O completes.
 KILL_TIMEOUT_S = 60.0
-# Short, because a process that is blocked on I/O served by a stopped process never stops.
-STOP_BEFORE_KILL_TIMEOUT_S = 0.5
 # A node's tracker is never stopped, because a thread that waits for its answer could not stop.
 TRACKER_NAME = b"weaklink-files"
 POLL_INTERVAL_S = 0.001
@@ -90,9 +88,12 @@ def freeze_trees(roots: Collection[TreeRoot]) -> None:
     Unlike `stop_trees`, this does not wait for a thread that is blocked, as on a slow disk. Each
     thread gets its own SIGSTOP instead, on which it acts before it returns from the kernel.
     """
+    _freeze_all(_TreeScanner(roots))
+
+
+def _freeze_all(scanner: _TreeScanner) -> None:
     from weaklink.harness.drivers.live.hosts import libc
 
-    scanner = _TreeScanner(roots)
     frozen: set[int] = set()
     while pids := scanner.scan().keys() - frozen:
         frozen |= pids
@@ -133,8 +134,9 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
     """
     scanner = _TreeScanner(roots, excluded_session)
     deadline = time.monotonic() + KILL_TIMEOUT_S
-    with contextlib.suppress(TimeoutError):  # Stop first, or orphaned children might be missed.
-        _stop_all(scanner, STOP_BEFORE_KILL_TIMEOUT_S)
+    # Freeze first, or orphaned children might be missed. Waiting until all threads have stopped
+    # would let a sync finish, which a power failure must interrupt.
+    _freeze_all(scanner)
     alive = scanner.scan()
     segments = mapped_segments(alive)
     while alive:
@@ -197,9 +199,7 @@ def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
     return any(entry.session == session and scanner.is_marked(entry) for entry in table.values())
 
 
-def _stop_all(
-    scanner: _TreeScanner, timeout_s: float = STOP_TIMEOUT_S
-) -> dict[int, ProcessTableEntry]:
+def _stop_all(scanner: _TreeScanner) -> dict[int, ProcessTableEntry]:
     """Stop all processes that the scanner finds, and return them by pid.
 
     Parents are stopped before their children, because a parent in vfork cannot stop until its child
@@ -207,9 +207,9 @@ def _stop_all(
     Two consecutive scans must therefore find the same processes, all stopped.
 
     Raises:
-        TimeoutError: After `timeout_s` seconds.
+        TimeoutError: After `STOP_TIMEOUT_S` seconds.
     """
-    deadline = time.monotonic() + timeout_s
+    deadline = time.monotonic() + STOP_TIMEOUT_S
     previous_pids: set[int] | None = None
     while True:
         processes = scanner.scan()

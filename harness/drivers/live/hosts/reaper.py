@@ -34,8 +34,8 @@ def main() -> None:
     """Wait for the controller to exit, and then clean up after it."""
     for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.SIG_IGN)
-    # Import now: the file may be gone by the time the controller exits.
-    from weaklink.harness.drivers.live.hosts import process_tree, shared_memory
+    # Import now, also what `kill_trees` needs: the files may be gone when the controller exits.
+    from weaklink.harness.drivers.live.hosts import libc, process_tree, shared_memory  # noqa: F401
 
     controller_pid, session, *flags = sys.argv[1:]
     cleanup = read_until_controller_exits(int(controller_pid))
