@@ -6,6 +6,7 @@ import io
 import subprocess
 import sys
 import zipfile
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -106,6 +107,19 @@ def test_archive_name_is_derived_from_content(
 def test_missing_custom_system_module_is_a_user_error() -> None:
     with pytest.raises(UserError, match="no module named 'no_such_module'; add its directory to"):
         code_archive.build_agent_archives("no_such_module:Factory")
+
+
+def test_imported_module_that_was_deleted_is_left_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "kept.py").touch()
+    for name in ("kept", "deleted"):
+        spec = spec_from_file_location(name, tmp_path / f"{name}.py")
+        assert spec
+        monkeypatch.setitem(sys.modules, name, module_from_spec(spec))
+    monkeypatch.setattr(code_archive, "_project_files", list)
+    names = {name for name, _ in code_archive.build_full_archive().files}
+    assert "kept.py" in names and "deleted.py" not in names
 
 
 def test_nothing_is_uploaded_to_a_host_without_a_cache(monkeypatch: pytest.MonkeyPatch) -> None:

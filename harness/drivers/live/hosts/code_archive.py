@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import hashlib
 import io
+import os
 import sys
 import sysconfig
 import zipfile
@@ -171,13 +172,15 @@ def _imported_modules(node: ast.AST) -> Iterator[str]:
 
 
 def _is_user_module(name: str) -> bool:
-    """Return whether a module is outside both the standard library and installed packages."""
+    """Return whether a module has files outside the standard library and installed packages."""
     if name in sys.stdlib_module_names or name == "__main__":
         return False
     spec = find_spec(name)
     if spec is None:
         return False
     locations = [*(spec.submodule_search_locations or ()), spec.origin or ""]
+    if not any(map(os.path.exists, locations)):  # It was deleted after it had been imported.
+        return False
     stdlib = sysconfig.get_path("stdlib")  # `stdlib_module_names` is incomplete.
     return not any(
         SITE_DIRECTORY_NAMES & set(Path(location).parts) or location.startswith(stdlib)
