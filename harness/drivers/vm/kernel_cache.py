@@ -1,8 +1,8 @@
 """Provide the guest's kernel, from the user's cache or by building it there.
 
 A kernel's name has a digest of everything from which it is built. It gets that name only once it
-is complete, and never changes afterwards. Whoever holds the lock may build, and may remove what
-an earlier build has left.
+is complete, and never changes afterwards. The process that holds the lock may build, and may
+remove what an earlier build has left.
 """
 
 from __future__ import annotations

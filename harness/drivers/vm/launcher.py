@@ -2,7 +2,7 @@
 
 Usage: python launcher.py PARENT_PID CPU KERNEL_FD KERNEL_ARGUMENT...
 
-The kernel is an ordinary program, and a replay of a bundle runs a stranger's. It gets everything
+The kernel is an ordinary program, and that of a bundle is untrusted. It gets everything
 through its standard input, so a seccomp filter can deny it all files and all networks.
 
 A filter sees only numbers. It cannot tell the kernel's own processes from the user's in `kill`, or

@@ -77,7 +77,7 @@ class GuestExit(Struct, frozen=True):
     """How a guest ended.
 
     Attributes:
-        failure: Why it did not power off by itself, or None if it did.
+        failure: Why it did not power off normally, or None if it did.
         interrupted_threads: The distinct names of the threads that the watchdog interrupted in a
             loop without system calls. Such a run may not repeat.
         console: The end of what the kernel, init.py and the job's command printed.

@@ -6,7 +6,7 @@
     kernel/linux          The kernel
     kernel/source/        The changes to Linux and its configuration, as the GPL requires
 
-A bundle may come from a stranger. Reading one executes nothing, and extracts only `run/`.
+A bundle may be untrusted. Reading one executes nothing, and extracts only `run/`.
 """
 
 from __future__ import annotations

@@ -61,8 +61,8 @@ class RecordedRun(Struct, frozen=True):
         recording: Its recording.
         kernel: The executable of the kernel to boot.
         open_contents: Opens a file that the guest read, given its path and its digest.
-        is_bundled: Whether the kernel and the files come from a bundle. Its plan may be a
-            stranger's, and must never be built or run outside a guest.
+        is_bundled: Whether the kernel and the files come from a bundle. Its plan is
+            untrusted, and must never be built or run outside a guest.
     """
 
     directory: Path
@@ -122,7 +122,7 @@ def _open_bundled_run(run_dir: Path, bundle: Bundle) -> RecordedRun:
     if find_landlock_version() < LANDLOCK_VERSION_WITH_SCOPES:
         remaining = f"kill your other processes, {remaining}"
     log_warning(
-        f"note: this executes the kernel and the programs of whoever made {bundle.path}.\n"
+        f"note: this executes the kernel and the programs of the author of {bundle.path}.\n"
         f"They cannot open your files or use the network. They could {remaining}."
     )
     plan = load_saved_plan(run_dir)

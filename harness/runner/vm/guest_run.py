@@ -65,7 +65,7 @@ def drive_in_guest(
 
     Raises:
         InfrastructureError: If the kernel is not available, or the cluster cannot be started.
-        UserError: If the run finds a mistake in the plan.
+        UserError: If the run finds an error in the plan.
     """
     kernel = ensure_kernel().read_bytes()
     _build_native_helpers()

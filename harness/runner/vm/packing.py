@@ -195,7 +195,7 @@ def _find_unpacked_run(bundle: Bundle, plan_dir: Path) -> Path | None:
 
 
 def _save_staged_run(bundle: Bundle, staging: Path, run_dir: Path, result: RunResult) -> None:
-    # The recorded command needs the project, and a stranger may have chosen it.
+    # The recorded command needs the project, and the bundle's author may have changed it.
     command = format_replay_command(run_dir)
     try:
         write_json(staging / RESULTS_FILE, serialize_result(replace(result, reproduce=command)))

@@ -1,4 +1,4 @@
-"""A stranger's kernel is confined, and whatever it sends ends in one error."""
+"""An untrusted kernel is confined, and whatever it sends ends in one error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of the guest's kernel by itself, with no plan and no controller."""
+"""Tests of the guest's kernel alone, with no plan and no controller."""
 
 from __future__ import annotations
 
