@@ -37,16 +37,17 @@ SYSTEM = {
 def test_stalls_cover_a_child_process_across_a_restart_until_they_heal(tmp_path: Path) -> None:
     stall = {"fault": "stall", "targets": "n1", "one_in": 1, "max_length": "200ms"}
     plan = {
-        "system": SYSTEM,
+        # With these stalls, the first request on a new connection can take several seconds.
+        "system": {**SYSTEM, "timeout": "15s"},
         "driver": "vm",
         "nodes": 1,
         "workload": {"name": "register", "keys": 1},
         "nemesis": [
-            {**stall, "at": "1s", "duration": "4s"},
+            {**stall, "at": "1s", "duration": "19s"},
             {"fault": "kill", "targets": "n1", "at": "2s", "duration": "100ms"},
-            {**stall, "at": "6s", "duration": "500ms"},
+            {**stall, "at": "21s", "duration": "500ms"},
         ],
-        "time_limit": "7s",
+        "time_limit": "22s",
         "concurrency": 1,
         "rate": 30,
     }
@@ -65,8 +66,8 @@ def test_stalls_cover_a_child_process_across_a_restart_until_they_heal(tmp_path:
 
     slow = measure_latency(0, 0.9) + 20 * MS
     assert measure_latency(1.1, 1.9) > slow
-    assert measure_latency(4, 4.9) > slow
-    assert measure_latency(5.4, 5.9) < slow
+    assert measure_latency(4, 19.9) > slow
+    assert measure_latency(20.4, 20.9) < slow
 
     heals = [event for event in nemesis_events(history) if event.f == "stop-stall"]
     first, second = (event.evidence["stalls"] for event in heals if event.state == "healed")
