@@ -58,7 +58,7 @@ from weaklink.harness.search.search_space import (
     describe_untested_faults,
     list_searched_faults,
 )
-from weaklink.harness.store.error_findings import error_to_finding
+from weaklink.harness.store.error_findings import error_to_finding, find_crash_cause
 from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
 
 # The errors with which a program may react to settings that it cannot use.
@@ -275,7 +275,9 @@ def _excuse_rejected_settings(
         return outcome
 
     last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]
-    message = sanitize_line(": ".join([first_clause(error.message), *last_log_line]))
+    crash_cause = find_crash_cause(error.fields)
+    reason = [crash_cause] if crash_cause else last_log_line
+    message = sanitize_line(": ".join([first_clause(error.message), *reason]))
     finding = replace(error_to_finding(error), message=message)
     check_results = {
         "node-crashes": compare_with_expected("node-crashes", CheckResult.unknown(finding), {})

@@ -231,12 +231,18 @@ fuzz: {safe_settings: {environment.BATCH: [5]}}
 START_FAILURE = ErrorInfo(
     ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  no batch below 100"}
 )
+PANIC_AT_START = ErrorInfo(
+    ErrorCode.NODE_START_FAILED,
+    "no start",
+    {"log_tail": "\n  panic: bad batch\n  \n  goroutine 1 [running]:\n  main.main()"},
+)
 
 
 @pytest.mark.parametrize(
     ("error", "ops", "code", "message"),
     [
         (START_FAILURE, 0, 2, "runs: node-crashes: no start: no batch below 100 (ra"),
+        (PANIC_AT_START, 0, 2, "runs: node-crashes: no start: panic: bad batch (ra"),
         (
             ErrorInfo(ErrorCode.OPERATION_NEVER_SUCCEEDED, "no reads"),
             9,
