@@ -97,6 +97,49 @@ def test_rename_survives_but_unsynced_content_does_not(disk: FuseDiskMount) -> N
     assert (disk.data_dir / "new").read_bytes() == b""
 
 
+def test_deleted_or_replaced_file_is_not_listed_while_it_is_open(disk: FuseDiskMount) -> None:
+    for name in ("deleted", "replaced", "new"):
+        write(disk.data_dir / name, name.encode(), sync=True)
+    with (disk.data_dir / "deleted").open() as deleted, (disk.data_dir / "replaced").open() as old:
+        (disk.data_dir / "deleted").unlink()
+        (disk.data_dir / "new").rename(disk.data_dir / "replaced")
+        assert read_data_files(disk) == {"replaced": b"new"}
+        assert (deleted.read(), old.read()) == ("deleted", "replaced")
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_deleted_open_file_does_not_keep_its_directory(
+    disk: FuseDiskMount, is_replaced: bool
+) -> None:
+    directory = disk.data_dir / "directory"
+    directory.mkdir()
+    (disk.data_dir / "other").mkdir()
+    with (directory / "file").open("w+b", buffering=0) as file:
+        (directory / "file").unlink()
+        if is_replaced:
+            (disk.data_dir / "other").rename(directory)
+        else:
+            directory.rmdir()
+        file.write(b"data")
+        os.fsync(file.fileno())
+        assert os.pread(file.fileno(), 4, 0) == b"data"
+    disk.power_fail()
+    survivors = [path.name for path in disk.data_dir.rglob("*")]
+    assert survivors == ["directory" if is_replaced else "other"]
+
+
+def test_directory_with_a_file_cannot_be_removed(disk: FuseDiskMount) -> None:
+    directory = disk.data_dir / "directory"
+    directory.mkdir()
+    write(directory / "kept", b"kept", sync=True)
+    with (directory / "deleted").open("wb") as file:
+        (directory / "deleted").unlink()
+        with pytest.raises(OSError, match="not empty"):
+            directory.rmdir()
+        assert os.fstat(file.fileno()).st_size == 0
+    assert (directory / "kept").read_bytes() == b"kept"
+
+
 def test_truncated_file_has_no_old_bytes_after_regrowth(disk: FuseDiskMount) -> None:
     write(disk.data_dir / "log", b"old bytes", sync=True)
     with (disk.data_dir / "log").open("wb") as file:
@@ -253,13 +296,7 @@ def test_mount_is_removed_when_fuse_process_and_its_helper_are_killed(
 
 
 def read_data_files(disk: FuseDiskMount) -> dict[str, bytes]:
-    """Return the contents of all files except FUSE's hidden ones.
-
-    The kernel reports a close asynchronously. If a rename replaces the file first, FUSE keeps it
-    under a hidden name until then.
-    """
-    files = (path for path in disk.data_dir.iterdir() if not path.name.startswith(".fuse_hidden"))
-    return {path.name: path.read_bytes() for path in files}
+    return {path.name: path.read_bytes() for path in disk.data_dir.iterdir()}
 
 
 def test_random_writes_and_syncs_match_reference_model(disk: FuseDiskMount) -> None:

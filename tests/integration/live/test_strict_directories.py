@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -170,15 +169,6 @@ def make_random_call(disk: FuseDiskMount, model: ModelFileSystem, rng: Random) -
         if is_same_kind and replaced is not inode and not has_children(new_path):
             (root / path).rename(root / new_path)
             model.rename(path, new_path)
-    wait_for_hidden_files(disk)
-
-
-def wait_for_hidden_files(disk: FuseDiskMount) -> None:
-    """Wait until FUSE has deleted the files that it hid because it had not yet seen them closed."""
-    deadline = time.monotonic() + 30
-    while any((disk.node_dir / WORK_DIR).rglob(".fuse_hidden*")):
-        assert time.monotonic() < deadline
-        time.sleep(0.001)
 
 
 def describe_disk(disk: FuseDiskMount) -> dict[str, Any]:

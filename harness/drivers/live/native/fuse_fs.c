@@ -225,7 +225,8 @@ static const char *get_file_name(const char *path) { return strrchr(path, '/') +
 
 /* Return whether a write or a sync of a file is to fail with an I/O error. If so, count it. */
 static int should_fail(int call, const char *path) {
-    if (control[FAILING_CALL_SLOT] != call || control[ERRORS_LEFT_SLOT] <= 0) return 0;
+    if (path == NULL || control[FAILING_CALL_SLOT] != call || control[ERRORS_LEFT_SLOT] <= 0)
+        return 0;
     const char *glob = (const char *)&control[GLOB_SLOT];
     if (fnmatch(glob, path + 1, FNM_NOESCAPE) && fnmatch(glob, get_file_name(path), FNM_NOESCAPE))
         return 0;
@@ -267,6 +268,7 @@ static int sync_file(const char *path, int fd, struct dirty_file *file) {
 }
 
 static int sync_open_file(const char *path, int fd) {
+    if (path == NULL) return 0; /* Both the file and its directory have been deleted. */
     struct dirty_file *file = get_dirty_file(fd);
     if (file == NULL) return -ENOMEM;
     int error = sync_file(path, fd, file);
@@ -323,10 +325,14 @@ static int preserve(const char *synced_path, const struct stat *st) {
     return rename(synced_path, kept_path) == -1 ? -errno : 0;
 }
 
-/* Instead of deleting or replacing an open file, libfuse hides it until it is closed. */
-static int is_hidden(const char *path) {
-    return strncmp(get_file_name(path), ".fuse_hidden", strlen(".fuse_hidden")) == 0;
+/* Instead of deleting or replacing an open file, libfuse renames it until it is closed. The kernel
+ * reports a close asynchronously, so this also happens to a file that has just been closed. Such a
+ * file is not listed, and does not prevent the removal of its directory. */
+static int is_hidden_name(const char *name) {
+    return strncmp(name, ".fuse_hidden", strlen(".fuse_hidden")) == 0;
 }
+
+static int is_hidden(const char *path) { return is_hidden_name(get_file_name(path)); }
 
 /* Delete a file or an empty directory from the synced directory, if it is there. */
 static int delete_synced(const char *path) {
@@ -339,6 +345,31 @@ static int delete_synced(const char *path) {
         if (error) return error;
     }
     return remove(synced_path) == -1 && errno != ENOENT ? -errno : 0;
+}
+
+static int delete_file(const char *path) {
+    DECLARE_PATH(work_dir, path, work_path);
+    drop_dirty_file(work_path);
+    return unlink(work_path) == -1 ? -errno : delete_synced(path);
+}
+
+/* If `path` is a directory with only hidden files, delete them, so that it can be removed. Those
+ * that are still open can be read, written and synced, but libfuse passes NULL as their path. */
+static void delete_hidden_files(const char *path) {
+    char entry_path[PATH_MAX];
+    snprintf(entry_path, PATH_MAX, "%s%s", work_dir, path);
+    DIR *dir = opendir(entry_path);
+    if (dir == NULL) return;
+    int has_other_entries = 0;
+    for (struct dirent *entry; !has_other_entries && (entry = readdir(dir));)
+        has_other_entries = !is_hidden_name(entry->d_name) && strcmp(entry->d_name, ".") != 0 &&
+                            strcmp(entry->d_name, "..") != 0;
+    rewinddir(dir);
+    for (struct dirent *entry; !has_other_entries && (entry = readdir(dir));) {
+        snprintf(entry_path, PATH_MAX, "%s/%s", path, entry->d_name);
+        if (is_hidden(entry_path)) delete_file(entry_path);
+    }
+    closedir(dir);
 }
 
 static int rename_synced(const char *from, const char *to) {
@@ -371,7 +402,8 @@ static int fs_readdir(const char *path, void *buf, fuse_fill_dir_t fill, off_t o
     DECLARE_PATH(work_dir, path, work_path);
     DIR *dir = opendir(work_path);
     if (dir == NULL) return -errno;
-    for (struct dirent *entry; (entry = readdir(dir));) fill(buf, entry->d_name, NULL, 0, 0);
+    for (struct dirent *entry; (entry = readdir(dir));)
+        if (!is_hidden_name(entry->d_name)) fill(buf, entry->d_name, NULL, 0, 0);
     closedir(dir);
     return 0;
 }
@@ -501,9 +533,7 @@ static int fs_release(const char *path, struct fuse_file_info *info) {
 
 static int fs_unlink(const char *path) {
     LOCK_UNTIL_RETURN;
-    DECLARE_PATH(work_dir, path, work_path);
-    drop_dirty_file(work_path);
-    return unlink(work_path) == -1 ? -errno : delete_synced(path);
+    return delete_file(path);
 }
 
 static int fs_mkdir(const char *path, mode_t mode) {
@@ -525,6 +555,7 @@ static int fs_mknod(const char *path, mode_t mode, dev_t device) {
 static int fs_rmdir(const char *path) {
     LOCK_UNTIL_RETURN;
     DECLARE_PATH(work_dir, path, work_path);
+    delete_hidden_files(path);
     return rmdir(work_path) == -1 ? -errno : delete_synced(path);
 }
 
@@ -533,7 +564,10 @@ static int fs_rename(const char *from, const char *to, unsigned int flags) {
     if (flags & ~RENAME_NOREPLACE) return -EINVAL;
     DECLARE_PATH(work_dir, from, work_from);
     DECLARE_PATH(work_dir, to, work_to);
-    if (!(flags & RENAME_NOREPLACE)) drop_dirty_file(work_to);
+    if (!(flags & RENAME_NOREPLACE)) {
+        drop_dirty_file(work_to);
+        delete_hidden_files(to);
+    }
     if (renameat2(AT_FDCWD, work_from, AT_FDCWD, work_to, flags) == -1) return -errno;
     return rename_synced(from, to);
 }
