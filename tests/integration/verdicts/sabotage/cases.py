@@ -147,7 +147,10 @@ def run_subject(subject: str, onset: Onset, saboteur: Saboteur, **keys: Any) -> 
     plan = {
         "system": {"name": MODEL_SYSTEM, "store": store.__name__} if store else "zookeeper",
         "driver": "sim",
-        "driver_options": {"latency": "5ms"},  # Some recipes retry without a pause.
+        "driver_options": {
+            "latency": "5ms",  # Some recipes retry without a pause.
+            "invariants": False,  # As on a real system, the history must show the defect.
+        },
         "seed": 1,
         "workload": {"name": get_workload_name(subject), **options},
         "nemesis": [{"fault": "pause", "targets": "n3", "at": "1s", "duration": duration}],
