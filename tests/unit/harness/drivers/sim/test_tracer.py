@@ -163,10 +163,10 @@ def test_unreproducible_failure_has_a_note_and_no_trace(
 
 
 @pytest.fixture
-def failed_run_dir(tmp_path: Path) -> Path:
-    directory = run_test_plan(tmp_path, **LOST_VOTE_PLAN).directory
-    assert directory
-    return directory
+def failed_run_dir(tmp_path: Path, lost_votes: None) -> Path:
+    result = run_test_plan(tmp_path, **LOST_VOTE_PLAN)
+    assert result.results["invariants"].verdict == "invalid" and result.directory
+    return result.directory
 
 
 def test_invariant_violation_has_a_page_and_a_readable_failure_report(

@@ -105,7 +105,7 @@ def test_every_requirement_has_a_probe() -> None:
 @pytest.mark.slow
 def test_probe_reports_missing_program_without_raising(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
-    monkeypatch.setattr(capability_probe, "SBIN_DIRECTORIES", ("/nonexistent",))
+    monkeypatch.setattr(capability_probe, "search_path", lambda: "/nonexistent")
     results = capability_probe.probe_host()
     assert results.keys() == capability_probe.PROBES.keys()
     assert results["etcd"] == ["no", "etcd is not installed"]
