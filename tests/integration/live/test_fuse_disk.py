@@ -128,6 +128,17 @@ def test_deleted_open_file_does_not_keep_its_directory(
     assert survivors == ["directory" if is_replaced else "other"]
 
 
+def test_replacing_a_symbolic_link_leaves_its_target_alone(disk: FuseDiskMount) -> None:
+    (disk.data_dir / "directory").mkdir()
+    (disk.data_dir / "link").symlink_to("directory")
+    write(disk.data_dir / "new", b"new", sync=True)
+    with (disk.data_dir / "directory" / "deleted").open("wb") as file:
+        (disk.data_dir / "directory" / "deleted").unlink()
+        (disk.data_dir / "new").rename(disk.data_dir / "link")
+        assert os.fstat(file.fileno()).st_size == 0
+        os.fchmod(file.fileno(), 0o600)
+
+
 def test_directory_with_a_file_cannot_be_removed(disk: FuseDiskMount) -> None:
     directory = disk.data_dir / "directory"
     directory.mkdir()

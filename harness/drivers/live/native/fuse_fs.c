@@ -358,6 +358,8 @@ static int delete_file(const char *path) {
 static void delete_hidden_files(const char *path) {
     char entry_path[PATH_MAX];
     snprintf(entry_path, PATH_MAX, "%s%s", work_dir, path);
+    struct stat st;
+    if (lstat(entry_path, &st) == -1 || !S_ISDIR(st.st_mode)) return;
     DIR *dir = opendir(entry_path);
     if (dir == NULL) return;
     int has_other_entries = 0;
