@@ -259,8 +259,10 @@ def _excuse_rejected_settings(
     """Return `outcome`, with an error changed to unknown if random settings caused it.
 
     `settings` are the declared values that the fuzzer chose for an external program. A program that
-    fails to start or to serve requests with them does not have a bug, unless it crashes. The
-    declaration is then wrong, so the search has a gap. Errors of the machine are never excused.
+    fails to start or to serve requests with them may be rejecting a wrong declaration, so the
+    search has a gap. Programs also reject settings with a panic, an exception or an abort, which
+    the reason then names. Other fatal signals, such as a segmentation fault, and errors of the
+    machine are never excused.
     """
     if (
         outcome.error is None
