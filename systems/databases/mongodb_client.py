@@ -240,14 +240,22 @@ class MongoClient:
 
     async def close(self) -> None:
         """Close the connections, and stop the driver's monitors."""
-        await _close_driver(self._driver)
-        if self._primary is not None:
-            await self._primary.close()
+        try:
+            await _close_driver(self._driver)
+        finally:
+            if self._primary is not None:
+                await self._primary.close()
 
 
 async def _close_driver(driver: AsyncMongoClient[Document]) -> None:
     with pymongo.timeout(_CLOSE_TIMEOUT_S):
-        await driver.close()
+        try:
+            await driver.close()
+        except asyncio.CancelledError:
+            # PyMongo stops its monitors only after it has asked the server to end its sessions.
+            # It asks only once, so a second call goes on to stop them.
+            await driver.close()
+            raise
 
 
 def complete_from_error(

@@ -134,6 +134,33 @@ def test_refusal_of_a_pinned_write_is_definite_despite_retries(
     assert asyncio.run(write()).type == outcome
 
 
+def test_cancelled_close_still_closes_the_drivers(monkeypatch: pytest.MonkeyPatch) -> None:
+    system = MongoSystem(2, MongoOptions())
+    addresses = {node: NodeAddress(node, "127.0.0.1", {"client": 1}) for node in system.nodes}
+
+    async def main() -> None:
+        is_ending_sessions = asyncio.Event()
+
+        async def wait_for_server(driver: Any, session_ids: Any) -> None:
+            is_ending_sessions.set()
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr("pymongo.AsyncMongoClient._end_sessions", wait_for_server)
+        client: Any = await system.open_client("c", "n2", addresses, lambda op: None, pinned=True)
+        async with client._driver.start_session() as session:
+            assert session.session_id  # The driver now has a session to end.
+        closing = asyncio.create_task(client.close())
+        await is_ending_sessions.wait()
+        closing.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await closing
+        for driver in (client._driver, client._primary._driver):
+            with pytest.raises(errors.InvalidOperation, match="after close"):
+                await driver.admin.command("ping")
+
+    asyncio.run(main())
+
+
 def invoke_unpinned(op: Op, **options: Any) -> Op:
     system = MongoSystem(1, MongoOptions(**options))
     addresses = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}
