@@ -37,7 +37,7 @@ SHARDS = """
 system: {name: mongodb, shards: 2, retry_for: 20s}
 nodes: 1
 workload: {name: append, level: snapshot-isolation}
-nemesis: {fault: maintenance, task: move-chunk, at: 2s}
+nemesis: {fault: maintenance, task: move-chunk, at: 2s, every: 3s}
 time_limit: 10s
 """
 OWN_TASKS = {
