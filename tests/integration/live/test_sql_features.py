@@ -9,7 +9,11 @@ import pytest
 
 from tests.support.live.feature_runs import assert_all_features_work
 from tests.support.live.retry_inconclusive import run_until_conclusive
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.features import group_by_step
+from weaklink.harness.history.op import OK
+from weaklink.harness.runner.building.build import load_built_plan, load_plan
+from weaklink.harness.store.run_directory import load_history
 
 pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.timeout(900)]
 
@@ -24,6 +28,13 @@ SYSTEMS = [
 ]
 
 
+def list_galera_spellings() -> list[str]:
+    system = load_built_plan({"system": "galera", "driver": "live", "workload": "register"}).system
+    assert isinstance(system, ExternalSystem)
+    groups = group_by_step(system.capabilities.features)
+    return [spelling.name for step in STEPS for spelling in groups[step] if not spelling.conflict]
+
+
 @pytest.mark.parametrize(("system", "nodes"), SYSTEMS)
 def test_spellings_and_tasks_change_nothing(
     system: dict[str, Any], nodes: int, tmp_path: Path
@@ -33,6 +44,11 @@ def test_spellings_and_tasks_change_nothing(
     options: dict[str, Any] = {"spellings": "all", "isolation": "read committed"}
     if system["name"] == "galera":
         options["settings"] = {"wsrep_sync_wait": 15}
+        # With schema changes, it makes the server use up the machine's memory. See "Galera's purge
+        # loops after a schema change" in docs/findings/databases.md, and the next test.
+        options["spellings"] = [
+            name for name in list_galera_spellings() if name != "virtual-column"
+        ]
     plan = {
         "system": system | options,
         "driver": "live",
@@ -45,6 +61,22 @@ def test_spellings_and_tasks_change_nothing(
     if system["name"] in ("postgres", "mysql"):  # Their replicas may lag.
         plan["workload"] = {"name": "rw-register", "keys": 12, "delete_ratio": 0.2}
     assert_all_features_work(plan, STEPS, tmp_path, task_period_s=20)
+
+
+@pytest.mark.needs("system: galera")
+def test_virtual_column_changes_nothing_in_galera(tmp_path: Path) -> None:
+    plan = {
+        "system": {"name": "galera", "spellings": "all", "settings": {"wsrep_sync_wait": 15}},
+        "driver": "live",
+        "workload": {"name": "cas-register", "keys": 12, "delete_ratio": 0.2},
+        "rate": 60,
+        "time_limit": "10s",
+    }
+    result = run_until_conclusive(load_plan(plan), tmp_path)
+    assert result.exit_code == 0, result.results
+    assert result.directory
+    history = load_history(result.directory, {})
+    assert any(op.type == OK and "virtual-column" in op.spellings for op in history.ops)
 
 
 @pytest.mark.needs("system: postgres")

@@ -17,7 +17,7 @@ from weaklink.harness.store.run_directory import load_history
 def assert_all_features_work(
     plan: Mapping[str, Any], steps: Sequence[str], results: Path, *, task_period_s: int
 ) -> None:
-    """Assert that `plan` passes with all tasks, and that each spelling of `steps` succeeded.
+    """Assert that `plan` passes with all tasks, and that its spellings of `steps` succeeded.
 
     The tasks start one after another, and repeat. A run passes only if each has succeeded.
     """
@@ -49,4 +49,6 @@ def assert_all_features_work(
         for spelling in groups[step]
         if not spelling.explain_missing(version)
     }
+    if plan["system"]["spellings"] != "all":
+        expected &= set(plan["system"]["spellings"])
     assert expected <= used
