@@ -128,7 +128,8 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         for library in SILENCED_LOGGERS:
             logging.getLogger(library).setLevel(logging.CRITICAL + 1)
         # The connections that the library tries to close after the run are already closed.
-        warnings.filterwarnings("ignore", "coroutine 'Connection.close' was never awaited")
+        for coroutine in ("Connection.close", "FutureStore.reject_all"):
+            warnings.filterwarnings("ignore", f"coroutine '{coroutine}' was never awaited")
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and files that start RabbitMQ and its Erlang port mapper.

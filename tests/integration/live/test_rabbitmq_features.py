@@ -62,10 +62,10 @@ def test_broker_that_misses_a_bulk_load_installs_a_snapshot(tmp_path: Path) -> N
         "system": system,
         "workload": {"name": "acked-queue", "redelivery_time": "30s"},
         "nemesis": [
-            {"fault": "kill", "targets": "n3", "at": "2s", "duration": "45s"},
+            {"fault": "kill", "targets": "n3", "at": "2s"},
             {"fault": "maintenance", "task": "bulk-load", "targets": "n1", "at": "6s"},
         ],
-        "time_limit": "70s",
+        "time_limit": "45s",
     }
     result = run_until_conclusive(load_plan(plan), tmp_path)
     assert result.exit_code == 0, result.results
