@@ -14,4 +14,5 @@ nemesis:
 time_limit: 66s
 concurrency: 25
 rate: 10
+thresholds: {min_ok_ops_during_faults: 0}    # during the pauses, shard-a has no majority
 expect: {transactions: [future-read, G1c]}
