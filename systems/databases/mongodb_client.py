@@ -253,7 +253,7 @@ async def _close_driver(driver: AsyncMongoClient[Document]) -> None:
             await driver.close()
         except asyncio.CancelledError:
             # PyMongo stops its monitors only after it has asked the server to end its sessions.
-            # It asks only once, so a second call goes on to stop them.
+            # It asks only once, so a second call skips that request and stops them.
             await driver.close()
             raise
 

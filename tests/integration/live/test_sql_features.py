@@ -44,8 +44,8 @@ def test_spellings_and_tasks_change_nothing(
     options: dict[str, Any] = {"spellings": "all", "isolation": "read committed"}
     if system["name"] == "galera":
         options["settings"] = {"wsrep_sync_wait": 15}
-        # With schema changes, it makes the server use up the machine's memory. See "Galera's purge
-        # loops after a schema change" in docs/findings/databases.md, and the next test.
+        # With a virtual column, schema changes make the server use up the machine's memory; see
+        # docs/findings/databases.md. The next test covers that spelling without tasks.
         options["spellings"] = [
             name for name in list_galera_spellings() if name != "virtual-column"
         ]
