@@ -74,7 +74,6 @@ from weaklink.checker.linearizability.search.common import MemoryMeter, SearchPr
 from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
-from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import (
     Anomaly,
@@ -89,6 +88,7 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import to_json_data, value_key, values_equal
+from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 
 OperationSeq = Sequence[Operation]
 # The index of a version, and an operation that wrote or read it.

@@ -13,10 +13,10 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.nemesis import ClusterView, DirectedLink, DropLinks
-from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.op import NEMESIS, invoke
-from weaklink.nemesis.network import PartitionOptions, partition_fault
+from weaklink.nemesis.actions import ClusterView, DirectedLink, DropLinks
+from weaklink.nemesis.faults.network import PartitionOptions, partition_fault
+from weaklink.nemesis.targets import parse_targets
 
 OUTPUT_DIRECTORY = Path(__file__).parents[1] / "docs/reference/partitions"
 NODES = ("n1", "n2", "n3", "n4", "n5")

@@ -19,12 +19,12 @@ from tests.unit.checker.linearizability import test_oracle
 from tests.unit.workloads import test_mutations
 from weaklink import MODELS, workloads
 from weaklink.harness.cli.definitions import inspecting
-from weaklink.harness.contracts.nemesis import CUSTOM_FAULT
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.nemesis import REGISTRY
+from weaklink.nemesis.actions import CUSTOM_FAULT
+from weaklink.nemesis.faults import REGISTRY
+from weaklink.nemesis.validation.kinds import fault_kind
 
 
 def read_code_blocks(heading: str) -> list[str]:

@@ -14,11 +14,12 @@ from docs.site import api_reference, cli_reference, pages, plan_reference, write
 from docs.site.additions import format_additions
 from docs.site.markdown import format_table
 from tests.support.paths import ROOT
-from weaklink import nemesis, systems, workloads
+from weaklink import systems, workloads
 from weaklink.harness.base.options import Duration, compile_shape
 from weaklink.harness.cli.app import app
 from weaklink.harness.plan.json_schema import SchemaBuilder
 from weaklink.harness.runner.plans.plan_schema import plan_json_schema
+from weaklink.nemesis.faults import REGISTRY as FAULTS
 
 
 def split_sections(markdown: str, level: int) -> dict[str, str]:
@@ -82,7 +83,7 @@ def test_plan_reference_has_every_component() -> None:
     expected = {
         "Systems": {*systems.REGISTRY, *systems.EXTERNAL_SYSTEMS},
         "Workloads": set(workloads.REGISTRY),
-        "Faults": set(nemesis.REGISTRY),
+        "Faults": set(FAULTS),
     }
     for title, names in expected.items():
         headings = " ".join(split_sections(sections[title], 3))

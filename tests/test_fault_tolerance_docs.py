@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.nemesis import CUSTOM_FAULT, FAULT_ALIASES
 from weaklink.harness.contracts.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
-from weaklink.nemesis import REGISTRY
+from weaklink.nemesis.actions import CUSTOM_FAULT, FAULT_ALIASES
+from weaklink.nemesis.faults import REGISTRY
+from weaklink.nemesis.validation.kinds import fault_kind
 
 PAGE = ROOT / "docs/reference/fault-tolerance.md"
 START = "<!-- Generated from the systems' declarations by tests/test_fault_tolerance_docs.py. -->\n"

@@ -6,7 +6,7 @@ import pytest
 
 from scripts.draw_partitions import OUTPUT_DIRECTORY, SHAPES, draw_partition
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.targets import PARTITION_SHAPES
+from weaklink.nemesis.targets import PARTITION_SHAPES
 
 
 def test_every_named_shape_has_a_picture() -> None:

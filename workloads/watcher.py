@@ -6,7 +6,6 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.absent_nodes import find_exempt_nodes
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.served import (
     Outcome,
@@ -14,7 +13,6 @@ from weaklink.harness.client.served import (
     classify_outcome,
     identify_error,
 )
-from weaklink.harness.contracts.nemesis import ADD_NODE, REMOVE_NODE
 from weaklink.harness.contracts.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,
@@ -26,6 +24,8 @@ from weaklink.harness.contracts.service_check import (
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
+from weaklink.nemesis.actions import ADD_NODE, REMOVE_NODE
+from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes
 
 
 class WorkloadWatcher:

@@ -14,8 +14,8 @@ from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CLIENTS, HealLinks
-from weaklink.harness.injection.manual import InjectedFault, Side, describe_call
+from weaklink.nemesis.actions import CLIENTS, HealLinks
+from weaklink.nemesis.runtime.manual import InjectedFault, Side, describe_call
 
 HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability", "count")
 STEP_NOT_REACHED_HINT = (
@@ -121,7 +121,7 @@ class ServiceCluster(Cluster):
         """
         __tracebackhide__ = True
         from weaklink.apps.intercept.step_fault import StepOptions
-        from weaklink.nemesis.fault_report import sum_evidence
+        from weaklink.nemesis.faults.fault_report import sum_evidence
 
         require_apps_extra("step_fault")
         step = {"sender": sender, "receiver": receiver, "request": request, "effect": effect}

@@ -11,10 +11,10 @@ from msgspec.structs import asdict
 
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
-from weaklink.harness.contracts.nemesis import has_connection_faults
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import has_connection_faults
 
 if TYPE_CHECKING:
     from weaklink.apps.intercept.steps import StepFault

@@ -29,7 +29,13 @@ from weaklink.apps.intercept.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
+from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
+from weaklink.nemesis.actions import (
     CLIENTS,
     ActionResult,
     ConnectionFault,
@@ -37,12 +43,6 @@ from weaklink.harness.contracts.nemesis import (
     PowerFailure,
     ResetConnections,
 )
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
-from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 
 
 class InterceptingCluster(StubCluster):

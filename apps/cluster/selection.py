@@ -9,9 +9,9 @@ from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import SupportsOwnHosts
-from weaklink.harness.contracts.nemesis import ConnectionFault, ResetConnections
 from weaklink.harness.drivers.live.cluster_selection import ClusterSelector
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.nemesis.actions import ConnectionFault, ResetConnections
 
 
 class ApplicationClusterSelector(ClusterSelector):

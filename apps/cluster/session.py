@@ -12,7 +12,7 @@ from weaklink.apps.sweep.scenario.step_faults import ArmedStepFault
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import FaultError
 from weaklink.harness.cluster.session import NO_RELAYS_REASON, ClusterSession
-from weaklink.harness.contracts.nemesis import ActionResult
+from weaklink.nemesis.actions import ActionResult
 
 
 class ApplicationSession(ClusterSession):

@@ -15,13 +15,13 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.nemesis import ActionResult, ClockAction, DiskAction
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.network_selection import select_network_class
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import ActionResult, ClockAction, DiskAction
 
 
 class StubCluster(ExternalCluster):

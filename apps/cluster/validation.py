@@ -9,14 +9,14 @@ from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.external_validation import (
     check_connection_fault,
     explain_no_relays,
 )
-from weaklink.harness.runner.building.fault_kinds import iter_known_faults
+from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.validation.kinds import iter_known_faults
 
 
 def check_stubs(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:

@@ -69,7 +69,10 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
     node_url,
 )
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.external_validation import SupportsDriverCheck
+from weaklink.nemesis.actions import (
     Backup,
     BumpClock,
     CorruptFile,
@@ -80,10 +83,7 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StrobeClock,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.external_validation import SupportsDriverCheck
-from weaklink.harness.runner.building.fault_kinds import iter_known_faults
+from weaklink.nemesis.validation.kinds import iter_known_faults
 from weaklink.systems.databases.database_options import EtcdOptions
 from weaklink.systems.services.cluster_steps import ClusterStep, ClusterSteps
 from weaklink.systems.services.group import ServiceGroup

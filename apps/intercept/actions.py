@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from weaklink.apps.intercept.steps import RequestRule, StepFault
-from weaklink.harness.contracts.nemesis import ClusterView, ExtensionAction
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import ClusterView, ExtensionAction
 
 
 class DisruptRequests(RequestRule, frozen=True, tag=True):

@@ -12,12 +12,12 @@ from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
-from weaklink.harness.contracts.nemesis import CONNECTIONS, Action, DirectedLink, HealLinks
-from weaklink.harness.contracts.targets import parse_targets
-from weaklink.harness.injection.link_selector import extract_selection
-from weaklink.nemesis.links import LinkResolver, SelectedLinks
-from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
-from weaklink.nemesis.options import FaultDefinition
+from weaklink.nemesis.actions import CONNECTIONS, Action, DirectedLink, HealLinks
+from weaklink.nemesis.faults.links import LinkResolver, SelectedLinks
+from weaklink.nemesis.faults.network import LinkFaultOptions, LinkNemesis
+from weaklink.nemesis.faults.options import FaultDefinition
+from weaklink.nemesis.runtime.link_selector import extract_selection
+from weaklink.nemesis.targets import parse_targets
 
 DEFAULT_STATUS = 503
 DEFAULT_DELAY = SECOND

@@ -37,7 +37,7 @@ from weaklink.apps.intercept.steps import (
 from weaklink.apps.intercept.tls_termination import EncryptedCopy, TlsBridge
 from weaklink.apps.intercept.traffic_log import label_position
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
+from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 # A short message in an unknown protocol can look like the beginning of a known one.
 DETECTION_TIMEOUT = 200 * MS

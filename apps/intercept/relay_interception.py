@@ -15,7 +15,6 @@ from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.tcp_relay import (
     CHUNK_BYTES,
@@ -29,6 +28,7 @@ from weaklink.harness.drivers.live.network.tcp_relay import (
 )
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import DirectedLink
 
 if TYPE_CHECKING:
     from weaklink.apps.intercept.interceptor import Forwarding

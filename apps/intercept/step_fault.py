@@ -23,7 +23,9 @@ from weaklink.apps.intercept.steps import (
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
     ActionResult,
@@ -33,11 +35,9 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     TerminateNode,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
-from weaklink.harness.injection.triggers import SCHEDULE_KEYS, ScheduleOptions
-from weaklink.nemesis import fault_report
-from weaklink.nemesis.options import FaultDefinition, FaultOptions
+from weaklink.nemesis.faults import fault_report
+from weaklink.nemesis.faults.options import FaultDefinition, FaultOptions
+from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, ScheduleOptions
 
 DEFAULT_DURATION = SECOND
 LASTING_DURATION = 35 * SECOND

@@ -35,8 +35,8 @@ from weaklink.apps.intercept.steps import (
 from weaklink.apps.intercept.tls_termination import TlsTerminator
 from weaklink.apps.intercept.traffic_log import TrafficLog
 from weaklink.apps.services.stubs.calls import RunCertificate
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
 MAX_DISTINCT_STEPS = 50_000

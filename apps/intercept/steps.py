@@ -13,9 +13,9 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.nemesis import CLIENTS, ConnectionFault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import WATCH, Op, observation
+from weaklink.nemesis.actions import CLIENTS, ConnectionFault
 
 STEP_F = "step"
 STEP_TRIGGER_PREFIX = "step "

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
-from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import DirectedLink
 
 MAX_POSITION = 8
 LATER_MESSAGE = "a later message"

@@ -17,7 +17,6 @@ from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap, mark_accepted
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.build import build_plan
@@ -30,6 +29,7 @@ from weaklink.harness.search.fuzz_support import FuzzSupport
 from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
 from weaklink.harness.store.run_result import first_clause
+from weaklink.nemesis.actions import CLIENTS
 
 STEP_FAULT_WEIGHT = 5  # Each other kind has a weight from 1 to 3.
 

@@ -25,7 +25,8 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.runner.reproduction.repro_command import format_current_command
+from weaklink.nemesis.actions import (
     Action,
     ActionResult,
     DropLinks,
@@ -36,8 +37,7 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartNode,
 )
-from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S, FaultInjector
-from weaklink.harness.runner.reproduction.repro_command import format_current_command
+from weaklink.nemesis.runtime.manual import DEGRADED_READY_TIMEOUT_S, FaultInjector
 
 POLL_INTERVAL = 10 * MS  # How often `Simulation.run` evaluates an `until` condition.
 READY_TIMEOUT_S = 60.0  # For killed programs to listen again.

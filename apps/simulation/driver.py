@@ -53,24 +53,18 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    PROCESS_ACTIONS,
-    DropLinks,
-    FailDiskCalls,
-    ShapeLinks,
-)
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root
 from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.injection.file_operations import CREATES
-from weaklink.harness.injection.triggers import LOGS, WRITES, TriggerSet
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 from weaklink.harness.store.run_directory import CHOICES_FILE
+from weaklink.nemesis.actions import CLIENTS, PROCESS_ACTIONS, DropLinks, FailDiskCalls, ShapeLinks
+from weaklink.nemesis.runtime.file_operations import CREATES
+from weaklink.nemesis.runtime.triggers import LOGS, WRITES, TriggerSet
 
 # A node is killed immediately (""), just after it sends data, or just before it changes or syncs a
 # file. A native server is killed just before it responds. These events arm the kill points.
@@ -90,7 +84,7 @@ HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
 CONTROLLER_MODULE = "weaklink.apps.simulation.controller"
 # The controller imports these up front instead of lazily, so that its fork server preloads them.
 PRELOADED_PACKAGES = (
-    "weaklink.nemesis.custom",
+    "weaklink.nemesis.faults.custom",
     "weaklink.checker.run.node_reports",
     "weaklink.systems.services.system",
     "weaklink.apps.services.workload.assembly",

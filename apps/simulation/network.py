@@ -20,13 +20,8 @@ from weaklink.apps.simulation.host import (
 from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.apps.simulation.tcp import USER_TIMEOUT, ZERO_LINGER, TcpEndpoint, TcpTransport
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
-from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.injection.link_rules import (
-    LinkFault,
-    LinkFaults,
-    LinkRules,
-    apply_link_faults,
-)
+from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.runtime.link_rules import LinkFault, LinkFaults, LinkRules, apply_link_faults
 
 if TYPE_CHECKING:
     from weaklink.apps.intercept.repetition import RequestCopy

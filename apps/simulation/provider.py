@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from queue import SimpleQueue
 
-from weaklink import nemesis, workloads
+from weaklink import workloads
 from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.plan_sections import get_session, has_python_code
 from weaklink.apps.simulation.options import ProcessSimOptions
@@ -21,6 +21,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.driver_providers import DriverProvider
+from weaklink.nemesis.faults import REGISTRY as FAULTS
 
 # The simulated controller preloads these for a plan with Python code.
 PYTHON_WORKLOAD_MODULES = (
@@ -70,7 +71,7 @@ def _list_controller_modules(plan: Plan) -> list[str]:
 
     All faults are included, so that plans with different faults can share one fork server.
     """
-    factories = list(nemesis.REGISTRY.import_paths.values())
+    factories = list(FAULTS.import_paths.values())
     workload_paths = workloads.REGISTRY.import_paths
     if plan.workload.name in workload_paths:
         factories.append(workload_paths[plan.workload.name])

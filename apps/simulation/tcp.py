@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, Protocol
 from weaklink.apps.simulation.host import BoundPort, GuestMessage, SimulatorCore, VirtualHost
 from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.injection.tcp_settings import (
+from weaklink.nemesis.runtime.tcp_settings import (
     FIRST_TIMEOUT,
     MIN_RETRANSMIT_DELAY,
     get_orphan_timeout,

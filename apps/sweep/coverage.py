@@ -22,8 +22,8 @@ from weaklink.apps.sweep.session_spec import FILES_TABLE, RequestProfile, Servic
 from weaklink.apps.sweep.sweep_cases import SweepStatus
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.nemesis.actions import CLIENTS
 
 _MAX_LISTED = 3
 _BROKERS = ("redis", "amqp", "nats")  # A message is checked by what its consumer does.

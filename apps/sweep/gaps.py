@@ -15,8 +15,8 @@ from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedT
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.contracts.gaps import Gap, mark_accepted
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import pluralize
+from weaklink.nemesis.actions import CLIENTS
 
 _WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
 _FLOW_DESCRIPTIONS = {

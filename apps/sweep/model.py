@@ -23,8 +23,8 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import DATASTORES
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.nemesis.actions import CLIENTS
 
 
 class ScenarioModel:

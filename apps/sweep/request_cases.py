@@ -27,7 +27,7 @@ from weaklink.apps.sweep.scenario.traces import StepKey, generalize_labels, get_
 from weaklink.apps.sweep.session_spec import CaseKind, CaseSpec, RequestId, RequestObservation
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepTargets
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
 BRIEF_DURATION = 100 * MS

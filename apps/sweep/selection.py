@@ -12,7 +12,7 @@ from weaklink.apps.intercept.protocols.registry import DECODERS
 from weaklink.apps.intercept.steps import DISK, StepEffect
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase
 from weaklink.harness.base.errors import UserError, suggest_spelling
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 
 class CaseSelection(Struct, frozen=True):

@@ -37,9 +37,9 @@ from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.apps.sweep.session_spec import CaseKind, RequestId
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.performance import PerformanceLimit, RunPhase
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
+from weaklink.nemesis.actions import CLIENTS
 from weaklink.systems.databases.database import BuiltInDatabase
 from weaklink.systems.databases.database_options import RedisOptions
 

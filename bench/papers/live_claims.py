@@ -25,9 +25,9 @@ from bench.papers.experiment import (
     get_p50_ms,
     ops_per_second,
 )
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.performance import RunPhase
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 BIN_WIDTH: Nanos = 200 * MS  # For plots.
 MAX_STALL: Nanos = 2 * SECOND  # Failure detection and lease expiry take 0.8 s.

@@ -16,12 +16,6 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
-from weaklink.harness.analysis.fault_intervals import (
-    FaultInterval,
-    find_fault_and_epoch_intervals,
-    format_fault_context,
-    format_faults_around_ack,
-)
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import (
     Anomaly,
@@ -39,6 +33,12 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH, Op
 from weaklink.harness.history.values import to_json_data
+from weaklink.nemesis.recorded.intervals import (
+    FaultInterval,
+    find_fault_and_epoch_intervals,
+    format_fault_context,
+    format_faults_around_ack,
+)
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
 

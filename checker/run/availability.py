@@ -14,11 +14,6 @@ from weaklink.checker.base.intervals import merge_intervals
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import Violation, result_from_violations
 from weaklink.checker.run.recovery import RecoveryProblem, RecoveryVerdict, explain_failed_baseline
-from weaklink.harness.analysis.fault_intervals import (
-    find_disturbed_periods,
-    find_fault_attempts,
-    find_fault_intervals,
-)
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.analysis.outages import (
     IDLE_THRESHOLD,
@@ -38,6 +33,11 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.service_check import MIN_RECOVERY_TIME, RecoveryRule
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import (
+    find_disturbed_periods,
+    find_fault_attempts,
+    find_fault_intervals,
+)
 
 
 class AvailabilityChecker:

@@ -12,7 +12,6 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval
-from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import (
     CheckBudget,
@@ -25,6 +24,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, Op
+from weaklink.nemesis.recorded.intervals import nemesis_events
 
 INCLUDED = "in"
 EXCLUDED = "out"

@@ -9,17 +9,17 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.replica_lag import is_delayed
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.nemesis import REMOVE_NODE
 from weaklink.harness.contracts.state_machine import group_replicas
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.values import values_equal
+from weaklink.nemesis.actions import REMOVE_NODE
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 
 ABSENT = object()
 LAG_REMEDY = (

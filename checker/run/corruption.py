@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 
 class CorruptionChecker:

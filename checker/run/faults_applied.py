@@ -9,20 +9,20 @@ import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from weaklink.harness.analysis.fault_intervals import (
+from weaklink.harness.analysis.operation_counts import count_operations
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.history.history import History
+from weaklink.nemesis.actions import find_fault_kind, resolve_count
+from weaklink.nemesis.recorded.intervals import (
     NODE_STATUS_BY_FAULT,
     FaultInterval,
     NemesisEvent,
     find_fault_intervals,
     nemesis_events,
 )
-from weaklink.harness.analysis.operation_counts import count_operations
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.nemesis import find_fault_kind, resolve_count
-from weaklink.harness.contracts.targets import NameKind, parse_name
-from weaklink.harness.history.formatting import join_with_conjunction
-from weaklink.harness.history.history import History
+from weaklink.nemesis.targets import NameKind, parse_name
 
 INSTALLED = "installed"
 

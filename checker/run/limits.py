@@ -10,7 +10,6 @@ from functools import partial
 from math import ceil
 from typing import Any, NamedTuple
 
-from weaklink.harness.analysis.fault_intervals import find_fault_attempts, find_fault_intervals
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.analysis.outages import (
     Outage,
@@ -30,6 +29,7 @@ from weaklink.harness.contracts.performance import LIMITS_CHECK, PerformanceLimi
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import find_fault_attempts, find_fault_intervals
 
 MIN_SUCCESSES = 5  # A throughput is measured if this many operations succeeded, or should have.
 _PERCENTILES = {"p50": 50, "p95": 95, "p99": 99, "max_latency": 100}

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals, nemesis_events
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.nemesis import IO_ERROR, STALL
 from weaklink.harness.history.history import Call, History
+from weaklink.nemesis.actions import IO_ERROR, STALL
+from weaklink.nemesis.recorded.intervals import find_fault_intervals, nemesis_events
 
 _DELAYING_FAULTS = frozenset(
     {"pause", STALL, "bump-clock", "strobe-clock", "slow-disk", "fill-disk", IO_ERROR}

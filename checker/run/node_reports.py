@@ -15,13 +15,6 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import (
-    find_fault_intervals,
-    format_fault_context,
-    nemesis_events,
-    parse_role_report,
-)
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import (
     CheckBudget,
@@ -45,6 +38,13 @@ from weaklink.harness.history.antithesis_assertions import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.intervals import (
+    find_fault_intervals,
+    format_fault_context,
+    nemesis_events,
+    parse_role_report,
+)
 
 T = TypeVar("T")
 

@@ -14,13 +14,6 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.harness.analysis.absent_nodes import find_exempt_nodes, find_last_member_change
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import (
-    FaultInterval,
-    find_fault_intervals,
-    nemesis_events,
-)
 from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_ledger
 from weaklink.harness.analysis.outages import find_failure_series
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
@@ -40,6 +33,9 @@ from weaklink.harness.contracts.service_check import (
 )
 from weaklink.harness.history.formatting import format_value, join_with_conjunction
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes, find_last_member_change
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals, nemesis_events
 
 RecoveryProblem = Violation | Finding | Gap
 

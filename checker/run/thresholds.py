@@ -13,11 +13,6 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval, merge_intervals
 from weaklink.checker.base.op_queries import group_by
-from weaklink.harness.analysis.fault_intervals import (
-    QuorumLoss,
-    find_fault_intervals,
-    find_quorum_losses,
-)
 from weaklink.harness.analysis.ledger import list_workload_calls
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.client.served import (
@@ -40,6 +35,7 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
+from weaklink.nemesis.recorded.intervals import QuorumLoss, find_fault_intervals, find_quorum_losses
 
 _SEVERAL_ATTEMPTS = 5
 _MANY_ATTEMPTS = 20

@@ -10,15 +10,15 @@ from weaklink.checker.base.op_queries import call_zxid, group_by, index_max_befo
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.request import READ, ZooKeeperCall
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.analysis.fault_intervals import (
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.history import History
+from weaklink.harness.history.nemesis_pairing import find_package_name
+from weaklink.nemesis.recorded.intervals import (
     find_fault_intervals,
     is_disturbing,
     nemesis_events,
     parse_role_report,
 )
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.history import History
-from weaklink.harness.history.nemesis_pairing import find_package_name
 
 
 class _Disturbance(NamedTuple):

@@ -8,10 +8,10 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 
 class OperationCounts(Struct):

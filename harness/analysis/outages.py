@@ -12,13 +12,13 @@ from operator import attrgetter
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.served import Outcome, may_block
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
 OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it is in that period.

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, find_fault_intervals
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.served import Outcome
@@ -20,6 +19,7 @@ from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
+from weaklink.nemesis.recorded.intervals import find_disturbed_periods, find_fault_intervals
 
 # The requests in progress at either end of a phase change its throughput by about the ratio of
 # their latency to its length. Queues also take several latencies to reach their steady state.

@@ -24,16 +24,16 @@ from statistics import median_low
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import (
+from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.client.served import Outcome
+from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import (
     KILL_KIND,
     LEADING_ROLES,
     FaultInterval,
     nemesis_events,
 )
-from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
-from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.client.served import Outcome
-from weaklink.harness.history.history import History
 
 COMMON_SHARE = 0.1
 _FAILOVER_CAUSES = frozenset({KILL_KIND, "pause", "partition"})

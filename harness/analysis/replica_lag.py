@@ -10,10 +10,10 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 QUIET_PERIOD = 10 * SECOND  # A replica that makes no progress for this long has settled.
 MAX_CATCH_UP_TIME = 60 * SECOND  # The longest wait for a replica that keeps making progress.

@@ -14,11 +14,11 @@ from string import digits
 
 from msgspec import Struct, ValidationError, convert
 
-from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import MembershipChange, NodeId
 from weaklink.harness.history.op import MEMBERS_F, NO_TERM, Op
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 
 
 class RoleChange(Struct, frozen=True):

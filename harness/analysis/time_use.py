@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_local
 from weaklink.harness.contracts.driver import PROMPT_RESPONSE
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 
 class TimeUse(Struct, frozen=True):

@@ -51,8 +51,8 @@ from weaklink.harness.contracts.external_system import (
     NodeAddress,
     format_client_error,
 )
-from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, ok
+from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
 NO_CONTENT = 204

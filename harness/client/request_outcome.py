@@ -28,8 +28,8 @@ from weaklink.harness.client.response import (
     classify_response,
 )
 from weaklink.harness.contracts.external_system import format_client_error
-from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import FAIL, INFO, OK
+from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _UNSERVED_CLIENT_ERRORS = (401, 403, 407, 408, 429)

@@ -31,7 +31,15 @@ from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, Sessi
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
+from weaklink.harness.store.node_logs import NODE_LOG_FILE
+from weaklink.nemesis.actions import (
     CLIENTS,
     QUORUM_SAFE,
     Action,
@@ -40,17 +48,9 @@ from weaklink.harness.contracts.nemesis import (
     HealLinks,
     ResetConnections,
 )
-from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.contracts.targets import NameKind, TargetName, parse_name
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.history.formatting import strip_control_chars
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.manual import FaultInjector, InjectedFault, Side, describe_call
-from weaklink.harness.injection.target_resolution import list_symbolic_names, resolve_groups
-from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
-from weaklink.harness.store.node_logs import NODE_LOG_FILE
+from weaklink.nemesis.runtime.manual import FaultInjector, InjectedFault, Side, describe_call
+from weaklink.nemesis.runtime.target_resolution import list_symbolic_names, resolve_groups
+from weaklink.nemesis.targets import NameKind, TargetName, parse_name
 
 LOG_TAIL_LINES = 10  # Per node, in a failure summary.
 POLL_INTERVAL = 100 * MS  # How often `Cluster.run` evaluates an `until` condition.

@@ -26,7 +26,12 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cluster.gateway import Gateway
 from weaklink.harness.cluster.protocol import NodeAvailability, SessionInput, TunnelOpen
 from weaklink.harness.contracts.client_protocol import ProtocolAdapter, SupportsClientProtocol
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.state_machine import Message
+from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
+from weaklink.harness.drivers.live.client_pool import LiveClientPool
+from weaklink.harness.drivers.live.network.tunnel_end import TunnelData
+from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
     ActionResult,
@@ -36,11 +41,6 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     SimultaneousAction,
 )
-from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
-from weaklink.harness.drivers.live.client_pool import LiveClientPool
-from weaklink.harness.drivers.live.network.tunnel_end import TunnelData
-from weaklink.harness.history.node_state import NodeId
 
 TICK_S = 0.25
 EXPIRY_POLL_INTERVAL_S = 0.05

@@ -12,7 +12,9 @@ from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON, START_CALL
 from weaklink.harness.cluster.session import BaseClusterSession
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
+from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
     ActionResult,
@@ -21,9 +23,7 @@ from weaklink.harness.contracts.nemesis import (
     DropLinks,
     HealLinks,
 )
-from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
-from weaklink.harness.history.node_state import NodeId
-from weaklink.nemesis.composite import find_isolated_nodes
+from weaklink.nemesis.schedule.composite import find_isolated_nodes
 
 FIRST_ELECTION_TIMEOUT_S = 60.0  # A test may choose a long election timeout.
 EXPIRY_TIMEOUT_S = 20.0

@@ -30,7 +30,17 @@ from weaklink.harness.cluster.protocol import (
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, node_url
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.system import System
+from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
+from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
+from weaklink.harness.drivers.live.options import NetworkBackend
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.kind import load_class
+from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
+from weaklink.harness.runner.building import components
+from weaklink.nemesis.actions import (
     CLIENTS,
     CONNECTIONS,
     CUT,
@@ -45,17 +55,7 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     has_connection_faults,
 )
-from weaklink.harness.contracts.system import System
-from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
-from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
-from weaklink.harness.drivers.live.options import NetworkBackend
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S
-from weaklink.harness.plan.kind import load_class
-from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
-from weaklink.harness.runner.building import components
+from weaklink.nemesis.runtime.manual import DEGRADED_READY_TIMEOUT_S
 
 # A node's connections close slightly before the kernel reports its exit.
 EXIT_NOTICE_DELAY_S = 0.05

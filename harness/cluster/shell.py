@@ -16,7 +16,6 @@ from weaklink.harness.base.log import redacting
 from weaklink.harness.cluster.frontend import ProtocolFrontend
 from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
-from weaklink.harness.contracts.nemesis import CLIENTS, CUT, Action, ActionResult
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import omit_znode_delete
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
@@ -24,7 +23,6 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.injection.target_resolution import list_symbolic_names
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target
@@ -36,6 +34,8 @@ from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.shell import fault_commands, parser, session_log
 from weaklink.harness.shell.client_commands import CommandSet
 from weaklink.harness.shell.session_log import ShellSessionLog
+from weaklink.nemesis.actions import CLIENTS, CUT, Action, ActionResult
+from weaklink.nemesis.runtime.target_resolution import list_symbolic_names
 from weaklink.systems import get_system_traits
 
 MAX_NODES = 9

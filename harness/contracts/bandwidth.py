@@ -1,4 +1,4 @@
-"""The bandwidth of a network of state machines. harness/injection/bandwidth.py has the model."""
+"""The bandwidth of a network of state machines. nemesis/runtime/bandwidth.py has the model."""
 
 from __future__ import annotations
 

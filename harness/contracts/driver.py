@@ -18,13 +18,13 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, TriggerFilter
 from weaklink.harness.contracts.performance import BusyTimeCounters, MessageCounters
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import ClusterView, Nemesis, TriggerFilter
 
 
 class InvokeCommand(Struct, frozen=True, gc=False):
@@ -212,7 +212,7 @@ class DriverConfig(Struct, frozen=True):
             of the node's service.
         upgrades: For each upgrade fault, one of its target nodes and the options that it changes.
         fault_programs: The programs that faults run on the controller's machine.
-        triggers: The triggers that faults wait for; see harness/injection/triggers.py.
+        triggers: The triggers that faults wait for; see nemesis/runtime/triggers.py.
         trigger_filters: The filters of those triggers that select nodes or links.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.

@@ -26,15 +26,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.nemesis import (
-    ADD_NODE,
-    CLUSTER_OPERATIONS,
-    MAINTENANCE,
-    PREPARE_JOIN,
-    REMOVE_NODE,
-    TRANSFER,
-    Role,
-)
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientStateMachine,
@@ -48,6 +39,15 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.contracts.system import System, SystemCapabilities, all_node_ids, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
+from weaklink.nemesis.actions import (
+    ADD_NODE,
+    CLUSTER_OPERATIONS,
+    MAINTENANCE,
+    PREPARE_JOIN,
+    REMOVE_NODE,
+    TRANSFER,
+    Role,
+)
 
 TIMEOUT_TIMER = "limit"  # The only timer that `GatewayClient` sets.
 # How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.

@@ -18,7 +18,6 @@ from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.fault_tolerance import FaultLimit, LivenessRule
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues
-from weaklink.harness.contracts.nemesis import ADD_NODE, TRANSFER
 from weaklink.harness.contracts.state_machine import (
     ClientStateMachine,
     Effect,
@@ -27,6 +26,7 @@ from weaklink.harness.contracts.state_machine import (
     WalRecord,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import ADD_NODE, TRANSFER
 
 FactoryT = TypeVar("FactoryT", bound=Callable[..., Any])
 MAX_NODES = 1_000  # The limit applies separately to nodes and to managers.

@@ -15,11 +15,11 @@ from weaklink.harness.base.options import OptionCode, OptionError, Options, Scal
 from weaklink.harness.base.sizes import format_size, parse_size
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import ADD_NODE, TRANSFER
 from weaklink.harness.contracts.service_check import ServiceSequence
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import ADD_NODE, TRANSFER
 
 SAFETY = "safety"  # Violates a guarantee. A checker or an invariant must detect it.
 LIVENESS = "liveness"  # Only slows or stalls the system. No safety check may fail.

@@ -22,7 +22,6 @@ from weaklink.harness.base.options import (
     OsString,
     convert_options,
 )
-from weaklink.harness.contracts.targets import list_names, parse_targets
 from weaklink.harness.plan.external_references import (
     SERVER,
     find_external_target,
@@ -30,6 +29,7 @@ from weaklink.harness.plan.external_references import (
 )
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
 from weaklink.harness.plan.secret_variables import find_secret_names
+from weaklink.nemesis.targets import list_names, parse_targets
 
 IMPLICIT_FILE = ".env"  # Many frameworks load it from their working directory.
 MAX_FILE_LENGTH = 1_000_000  # In characters.

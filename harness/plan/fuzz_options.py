@@ -19,7 +19,7 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.contracts.fault_tolerance import PROGRAM_FAULTS
 from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
-from weaklink.harness.contracts.nemesis import STALL
+from weaklink.nemesis.actions import STALL
 
 MAX_NODES = 100
 _FAULTS_BY_LIMIT = {

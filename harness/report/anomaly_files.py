@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
@@ -20,6 +19,7 @@ from weaklink.harness.report.plots import anomaly as picture, replicas
 from weaklink.harness.report.plots.swimlanes import index_calls, list_observations
 from weaklink.harness.report.verdict_text import format_anomaly_title
 from weaklink.harness.report.warnings import RenderErrorLog
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 ANOMALIES_DIR = "anomalies"
 OUTPUT_SUFFIXES = (".svg", ".png", ".html")

@@ -12,7 +12,6 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -21,7 +20,6 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.contracts.findings import FindingCode, find_crash_time
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
@@ -33,6 +31,8 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
 )
 from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
+from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.recorded.intervals import nemesis_events
 
 SYSTEM = "system"
 PLAN = "plan"

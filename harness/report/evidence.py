@@ -14,18 +14,11 @@ from typing import Any
 
 from msgspec.structs import astuple
 
-from weaklink.harness.analysis.fault_intervals import (
-    FaultInterval,
-    NemesisEvent,
-    find_fault_intervals,
-    nemesis_events,
-)
 from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
 from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.nemesis import MAINTENANCE
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
@@ -33,6 +26,13 @@ from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names
 from weaklink.harness.store.run_evidence import FaultCount, RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome
 from weaklink.harness.store.signature import normalize_message
+from weaklink.nemesis.actions import MAINTENANCE
+from weaklink.nemesis.recorded.intervals import (
+    FaultInterval,
+    NemesisEvent,
+    find_fault_intervals,
+    nemesis_events,
+)
 
 # A brief description adds up the operations, or omits the faults' targets, if there are more.
 MAX_BRIEF_OPERATIONS = 5

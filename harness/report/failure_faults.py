@@ -9,16 +9,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import (
-    FaultInterval,
-    NemesisEvent,
-    find_fault_intervals,
-    nemesis_events,
-)
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.formatting import (
     format_time,
@@ -30,6 +23,13 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.recorded.intervals import (
+    FaultInterval,
+    NemesisEvent,
+    find_fault_intervals,
+    nemesis_events,
+)
 
 MAX_NEARBY_FAULTS = 4
 MAX_DESCRIPTION_WIDTH = 80

@@ -16,12 +16,6 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta, Struct, ValidationError
 from msgspec.structs import asdict, replace
 
-from weaklink.harness.analysis.fault_intervals import (
-    NODE_STATUS_BY_FAULT,
-    FaultInterval,
-    find_fault_intervals,
-    unavailable_nodes,
-)
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
@@ -96,6 +90,12 @@ from weaklink.harness.store.run_result import (
     format_error_headline,
     format_headline,
     primary_failures,
+)
+from weaklink.nemesis.recorded.intervals import (
+    NODE_STATUS_BY_FAULT,
+    FaultInterval,
+    find_fault_intervals,
+    unavailable_nodes,
 )
 
 if TYPE_CHECKING:

@@ -7,14 +7,14 @@ from typing import Any
 
 import msgspec
 
-from weaklink.harness.analysis.fault_intervals import NemesisEvent, find_fault_intervals
 from weaklink.harness.analysis.outages import find_fault_impacts
 from weaklink.harness.base.durations import MS, format_duration
-from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.history.formatting import format_time, format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.recorded.intervals import NemesisEvent, find_fault_intervals
 
 MAX_OUTAGES_PER_FAULT = 4  # Operation types listed in a fault's row.
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.history import History
 from weaklink.harness.report.anomaly_files import write_anomaly_plots
@@ -16,6 +15,7 @@ from weaklink.harness.report.html.run_page import PAGE_FILE, write_run_page
 from weaklink.harness.report.plots.panels import list_background_bands
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.warnings import RenderErrorLog
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 _Plotter = Callable[[Path, History, Sequence[FaultInterval]], None]
 

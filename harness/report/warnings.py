@@ -8,18 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from weaklink.harness.analysis.fault_intervals import (
-    find_fault_intervals,
-    find_quorum_losses,
-    nemesis_events,
-)
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.client.served import Outcome
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.nemesis import KILL_POINT
 from weaklink.harness.contracts.system import SystemCapabilities
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
 from weaklink.harness.history.formatting import READ_OPS
@@ -28,6 +22,12 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+from weaklink.nemesis.actions import KILL_POINT
+from weaklink.nemesis.recorded.intervals import (
+    find_fault_intervals,
+    find_quorum_losses,
+    nemesis_events,
+)
 
 INVARIANTS_CHECK = "invariants"
 NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # Checks of what the nodes report.

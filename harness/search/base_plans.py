@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import IO_ERROR
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -21,6 +20,7 @@ from weaklink.harness.search.guarantee_plans import BasePlans, find_guarantees, 
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.harness.search.random_plans.features import get_features
 from weaklink.harness.search.search_space import list_searched_faults
+from weaklink.nemesis.actions import IO_ERROR
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 

@@ -18,12 +18,12 @@ from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.guarantee_plans import is_always_tolerated
 from weaklink.harness.store.run_result import RunResult
+from weaklink.nemesis.validation.kinds import fault_kind
 
 MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.
 # Random faults can leave a correct system with too little evidence, or too hard a history.

@@ -8,7 +8,6 @@ from pathlib import Path
 from msgspec import Struct
 
 from weaklink.harness.analysis.event_coverage import EventCoverage
-from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
@@ -20,6 +19,7 @@ from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.signature import FailureSignature
 from weaklink.harness.store.triage import TriageReport
+from weaklink.nemesis.recorded.overlaps import FaultPair
 
 RandomizedSettings = Mapping[str, object]  # Includes the node count, as "nodes".
 

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -35,6 +34,7 @@ from weaklink.harness.store import failure_db
 from weaklink.harness.store.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import MAX_EXAMPLES, FailureExample, FailureRecord
+from weaklink.nemesis.actions import get_declared_name
 
 
 class FailedRuns(Struct):

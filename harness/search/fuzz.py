@@ -8,7 +8,6 @@ from itertools import combinations, count
 
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
@@ -60,6 +59,7 @@ from weaklink.harness.search.search_space import (
 )
 from weaklink.harness.store.error_findings import error_to_finding, find_crash_cause
 from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
+from weaklink.nemesis.recorded.overlaps import FaultPair
 
 # The errors with which a program may react to settings that it cannot use.
 _REFUSAL_CODES = frozenset(

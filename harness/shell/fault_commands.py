@@ -6,7 +6,9 @@ from collections.abc import Callable, Sequence
 from itertools import permutations, product
 from random import Random
 
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.shell.parser import NodeFaultCommand
+from weaklink.nemesis.actions import (
     Action,
     ActionResult,
     ClusterView,
@@ -18,14 +20,12 @@ from weaklink.harness.contracts.nemesis import (
     ResumeNode,
     StartNode,
 )
-from weaklink.harness.contracts.targets import TargetNames
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.target_resolution import (
+from weaklink.nemesis.runtime.target_resolution import (
     explain_no_match,
     resolve_groups,
     resolve_nodes,
 )
-from weaklink.harness.shell.parser import NodeFaultCommand
+from weaklink.nemesis.targets import TargetNames
 
 PARTITION_TAG = "partition"
 ACTION_BY_VERB: dict[str, Callable[[NodeId], Action]] = {

@@ -10,9 +10,9 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.targets import NameKind, TargetName, TargetNames, parse_name
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.shell.client_commands import CommandSet, CommandUsage, ShellRequest
+from weaklink.nemesis.targets import NameKind, TargetName, TargetNames, parse_name
 
 BUILTIN_USAGES = (
     CommandUsage("use NODE", "send further commands to this node"),

@@ -9,7 +9,6 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import HOUR, MS, US, Nanos
 from weaklink.harness.client.read_ops import is_read
@@ -18,6 +17,7 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, Op
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+from weaklink.nemesis.recorded.intervals import nemesis_events
 
 MAX_ANOMALIES = 12
 MAX_KEYS = 6

@@ -11,7 +11,6 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.event_coverage import AimedFault
-from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.file_kinds import FileKinds
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.analysis.time_use import TimeUse
@@ -40,6 +39,7 @@ from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
+from weaklink.nemesis.recorded.overlaps import FaultPair
 
 if TYPE_CHECKING:
     from weaklink.harness.plan.schema import Plan

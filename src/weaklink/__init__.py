@@ -55,7 +55,7 @@ _HOMES = {
     " ClusterContext SupportsFormation SupportsLeadershipTransfer SupportsMaintenance"
     " SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
     "harness.contracts.findings": "Finding",
-    "harness.contracts.nemesis": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"
+    "nemesis.actions": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"
     " PowerFailure Role ShapeLinks SlowDisk StrobeClock",
     "harness.contracts.state_machine": "CancelTimer NodeStateMachine Persist ReportState Send"
     " SetTimer make_node_state",

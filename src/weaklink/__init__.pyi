@@ -108,19 +108,6 @@ from weaklink.harness.contracts.guarantees import (
     Guarantee as Guarantee,
     SettingRange as SettingRange,
 )
-from weaklink.harness.contracts.nemesis import (
-    BumpClock as BumpClock,
-    ClusterView as ClusterView,
-    DropLinks as DropLinks,
-    FillDisk as FillDisk,
-    KillNode as KillNode,
-    PauseNode as PauseNode,
-    PowerFailure as PowerFailure,
-    Role as Role,
-    ShapeLinks as ShapeLinks,
-    SlowDisk as SlowDisk,
-    StrobeClock as StrobeClock,
-)
 from weaklink.harness.contracts.state_machine import (
     CancelTimer as CancelTimer,
     NodeStateMachine as NodeStateMachine,
@@ -161,3 +148,16 @@ from weaklink.harness.search.events import (
 )
 from weaklink.harness.search.failures import FailedRuns as FailedRuns
 from weaklink.harness.store.history_loader import load as load
+from weaklink.nemesis.actions import (
+    BumpClock as BumpClock,
+    ClusterView as ClusterView,
+    DropLinks as DropLinks,
+    FillDisk as FillDisk,
+    KillNode as KillNode,
+    PauseNode as PauseNode,
+    PowerFailure as PowerFailure,
+    Role as Role,
+    ShapeLinks as ShapeLinks,
+    SlowDisk as SlowDisk,
+    StrobeClock as StrobeClock,
+)

@@ -33,10 +33,10 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
 )
 from weaklink.harness.contracts.features import BULK_LOAD, Feature
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.formats import etcd_report as report
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     BuiltInDatabase,
     ServerPackage,

@@ -41,10 +41,10 @@ from weaklink.harness.contracts.external_system import (
     SupportsMembership,
 )
 from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import Role
 from weaklink.systems.databases import mongodb_admin as admin
 from weaklink.systems.databases.database import (
     OBJECTS,

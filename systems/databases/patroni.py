@@ -29,9 +29,9 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     ObservationCallback,
 )
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     OBJECTS,
     ServerPackage,

@@ -32,9 +32,9 @@ from weaklink.harness.contracts.external_system import (
     SimulationSupport,
 )
 from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import Role
 from weaklink.systems.databases import sql
 from weaklink.systems.databases.database import ServerPackage, format_section, make_settings
 from weaklink.systems.databases.database_options import PostgresOptions

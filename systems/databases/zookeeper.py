@@ -42,10 +42,10 @@ from weaklink.harness.contracts.external_system import (
     SupportsMembership,
 )
 from weaklink.harness.contracts.features import Feature, Task
-from weaklink.harness.contracts.nemesis import ADD_NODE, Role
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
+from weaklink.nemesis.actions import ADD_NODE, Role
 from weaklink.systems.databases.database import BuiltInDatabase, format_section, make_settings
 from weaklink.systems.databases.database_options import ZooKeeperServerOptions
 from weaklink.systems.databases.guarantees.zookeeper import declare_zookeeper

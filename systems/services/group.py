@@ -29,11 +29,11 @@ from weaklink.harness.contracts.external_system import (
     fetch_state,
     node_url,
 )
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
+from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import BuiltInDatabase
 from weaklink.systems.services.commands import capture_command
 from weaklink.systems.services.dependencies import unknown_service_error

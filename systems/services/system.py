@@ -25,8 +25,8 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE
 from weaklink.harness.contracts.system import node_names
+from weaklink.nemesis.actions import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.services.auxiliary import AuxiliaryService
 from weaklink.systems.services.dependencies import ServiceOptions, find_start_order

@@ -10,7 +10,7 @@ import pytest
 
 import weaklink
 from tests.support.cluster_plans import bundled_zookeeper_plan
-from weaklink.harness.injection.manual import InjectedFault
+from weaklink.nemesis.runtime.manual import InjectedFault
 
 
 class BundledServer:

@@ -22,7 +22,11 @@ from weaklink.harness.contracts.driver import (
     SystemSpec,
     WakeCommand,
 )
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.system import System
+from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
     ActionResult,
@@ -35,10 +39,6 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartNode,
 )
-from weaklink.harness.contracts.system import System
-from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.history.node_state import NodeState
-from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
 
 OpFactory = Callable[[Random, int, System, int], Op]  # (rng, unique number, system, thread)
 FaultChooser = Callable[[ClusterView, Random], Sequence[Action]]

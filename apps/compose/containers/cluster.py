@@ -31,7 +31,15 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.backend_selection import select_link_fabric
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.hosts.local import RunReaper
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import (
     CLIENTS,
     DISK_FULL,
     Action,
@@ -42,14 +50,6 @@ from weaklink.harness.contracts.nemesis import (
     HealDisk,
     StartNode,
 )
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.backend_selection import select_link_fabric
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.disks.backends import ExternalDisks
-from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.hosts.local import RunReaper
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.history.node_state import NodeId
 
 # How programs report ENOSPC. The kernel does not count the writes that a full disk rejects.
 NO_SPACE_PATTERN = re.compile(

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.drivers.live.network.nfqueue_shaper import nfqueue_unavailable_reason
 from weaklink.harness.drivers.live.network.nftables_fabric import NftablesFabric, ShapingSupport
 from weaklink.harness.drivers.live.network.tc_nft_commands import PacketMatch
+from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 
 class ContainerFabric(NftablesFabric):

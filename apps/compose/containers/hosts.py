@@ -22,7 +22,6 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
     ControlPipe,
@@ -33,6 +32,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 
 
 class ContainerHost(LocalCallMixin):

@@ -35,7 +35,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import run_nft
 from weaklink.harness.drivers.live.hosts.host import HostGroup
@@ -44,6 +43,7 @@ from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAd
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.tcp_relay import Streams, TcpRelay
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25
 DISCOVERY_INTERVAL_S = 0.7  # TCP repeats a SYN after 1 s.

@@ -20,9 +20,9 @@ from weaklink.apps.compose.containers.nft_rules import RELAY_MARK
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.external_network import run_nft
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 
 TABLE = "weaklink_outside"
 MAX_HINTS_PER_NODE = 5

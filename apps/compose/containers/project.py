@@ -67,10 +67,10 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import LOGGER, log_command
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 from weaklink.harness.store.file_ownership import is_results_directory
+from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 
 BUILD_ATTEMPTS = 3
 OUTPUT_TAIL_LINES = 15

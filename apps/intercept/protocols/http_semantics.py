@@ -14,7 +14,7 @@ from weaklink.apps.intercept.protocols.decoder import ErrorScope, Request
 from weaklink.apps.intercept.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
 from weaklink.apps.intercept.request_faults import REPEATABLE_REQUEST_HEADER
 from weaklink.apps.intercept.steps import StepKind
-from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
+from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 Headers = Mapping[bytes, bytes]  # The names are in lower case.
 

@@ -36,13 +36,13 @@ from weaklink.checker.run.recovery import (
     find_unhealed_fault,
     report_unchecked_recovery,
 )
-from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 
 _ROLLBACK_REMEDY = (
     "The new version may be broken. To find out, give the upgrade only a time, such as `at: 5s`, "

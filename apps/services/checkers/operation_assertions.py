@@ -28,8 +28,6 @@ from weaklink.apps.services.operation_report import (
 )
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_windows import FaultWindows, find_node_outages
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.client.served import classify_outcome
@@ -39,6 +37,8 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.windows import FaultWindows, find_node_outages
 
 _MIN_QUIET_SHARE = 0.1  # Errors seem to have stopped after this share of the time that they lasted.
 _SUMMARIES = {

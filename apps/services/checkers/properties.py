@@ -44,12 +44,6 @@ from weaklink.apps.services.properties.watch_periods import (
 )
 from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
-from weaklink.harness.analysis.fault_intervals import (
-    find_disturbed_periods,
-    find_fault_and_epoch_intervals,
-    format_fault_context,
-)
-from weaklink.harness.analysis.fault_windows import DEFAULT_RECOVERY_TIME, FaultWindows
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -57,6 +51,12 @@ from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.store.signature import normalize_message, normalize_summary
+from weaklink.nemesis.recorded.intervals import (
+    find_disturbed_periods,
+    find_fault_and_epoch_intervals,
+    format_fault_context,
+)
+from weaklink.nemesis.recorded.windows import DEFAULT_RECOVERY_TIME, FaultWindows
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
 MAX_OFFENDING_VALUES = 100  # In the data of a result.

@@ -29,11 +29,11 @@ from weaklink.apps.services.checkers.recovery_analysis import (
 from weaklink.apps.services.checkers.value_references import ValueReference
 from weaklink.apps.services.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.checker.base.intervals import merge_intervals
-from weaklink.harness.analysis.fault_intervals import find_disturbed_periods, nemesis_events
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_access_denied
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
+from weaklink.nemesis.recorded.intervals import find_disturbed_periods, nemesis_events
 
 FULL_SAMPLE = 60  # This sample misses an error rate of 10% in one of 500 runs.
 SAMPLE_TIME = 10 * SECOND  # How long after the limit clients try to reach `FULL_SAMPLE`.

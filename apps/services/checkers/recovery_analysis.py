@@ -40,9 +40,6 @@ from weaklink.apps.services.checkers.value_references import (
     scalar_fields,
 )
 from weaklink.checker.base.op_queries import group_by
-from weaklink.harness.analysis.absent_nodes import find_last_member_change
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import (
     classify_operation,
@@ -54,6 +51,9 @@ from weaklink.harness.client.served import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
+from weaklink.nemesis.recorded.absent_nodes import find_last_member_change
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 # How many of the latest requests show the current failure rate. A system that lost everything ends
 # with about this many records, so the number must not be a common page size.

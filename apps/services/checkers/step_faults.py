@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.request_faults import BrokenConnection, find_open_broken_connections
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 
 class StepFaultsAppliedChecker(FaultsAppliedChecker):

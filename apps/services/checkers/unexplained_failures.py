@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.base.durations import Nanos
+from weaklink.nemesis.recorded.windows import FaultWindows
 
 LIVE_TIMEOUT_SHARE = 0.01  # Allowed outside all windows, in addition to the timeouts of one stall.
 

@@ -35,14 +35,8 @@ from weaklink.apps.services.report.sequence_format import (
     SequenceStepKind,
 )
 from weaklink.apps.services.stubs.calls import StubCall, decode_stub_call
-from weaklink.harness.analysis.fault_intervals import (
-    NODE_STATUS_BY_FAULT,
-    FaultInterval,
-    find_fault_intervals,
-)
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import (
     format_op_error,
     format_value,
@@ -51,6 +45,12 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.store.node_logs import LogLine
+from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.recorded.intervals import (
+    NODE_STATUS_BY_FAULT,
+    FaultInterval,
+    find_fault_intervals,
+)
 
 MAX_MESSAGES = 16
 MAX_LOG_LINES = 12

@@ -11,7 +11,6 @@ from weaklink.apps.services.report.sequence_format import (
     SequenceStep,
     SequenceStepKind,
 )
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
 from weaklink.harness.report.plots import canvas
 from weaklink.harness.report.plots.palette import (
@@ -21,6 +20,7 @@ from weaklink.harness.report.plots.palette import (
     TEXT_COLOR,
     get_fault_color,
 )
+from weaklink.nemesis.actions import CLIENTS
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -43,7 +43,7 @@ from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED
 from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.injection.triggers import TriggerSet
+from weaklink.nemesis.runtime.triggers import TriggerSet
 
 if TYPE_CHECKING:
     import h11

@@ -20,13 +20,13 @@ from weaklink.apps.simulation.backend.network import SimulatedFabric, SimulatedN
 from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.external_system import LaunchSpec, SimulationSupport
-from weaklink.harness.contracts.nemesis import ActionResult
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.drivers.live.trigger_poller import poll_triggers
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import ActionResult
 
 TRIGGER_POLL_INTERVAL_S = 0.05  # A scan takes no simulated time.
 ROLE_INTERVAL_S = 1.0  # Frequent queries would dominate the cost of a run.

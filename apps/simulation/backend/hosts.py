@@ -21,7 +21,6 @@ from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts.child_env import (
@@ -39,7 +38,8 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.actions import RoleTracker
+from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.runtime.actions import RoleTracker
 
 # How long a node may run to reach a kill point (a send or a file change) before it is killed.
 KILL_POINT_TIMEOUT_S = 0.5

@@ -45,8 +45,8 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, KillNode, StartNode
 from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import CLIENTS, Action, ActionResult, KillNode, StartNode
 
 BACKLOG_SIZE = 30
 _REFERENCE_QUIET_TIME = 10 * SECOND  # The first job of a worker is slow on a busy machine.

@@ -28,9 +28,9 @@ from weaklink.apps.sweep.scenario.gate_exchange import (
 )
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestQueue
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 from weaklink.systems.services.group import ServiceGroup
 
 SILENT_CLIENT_TIMEOUT_S = 0.25  # After this, the client may be waiting for the server's greeting.

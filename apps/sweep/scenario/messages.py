@@ -24,7 +24,7 @@ from weaklink.apps.sweep.effects.records import (
     TableKey,
 )
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 # The labels that publish, by protocol. They exclude replies to a caller, and JetStream's API.
 _PUBLICATIONS = {

@@ -32,7 +32,7 @@ from weaklink.apps.sweep.session_spec import (
     StartMode,
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 # A test has its own timeouts, so the jobs of one write get only this long before the next write.
 COMMAND_PAUSE = 300 * MS

@@ -10,9 +10,9 @@ from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.intercept.step_fault import StepNemesis
 from weaklink.apps.intercept.steps import StepFault
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.nemesis import Action, ActionResult
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
+from weaklink.nemesis.actions import Action, ActionResult
 
 
 class ArmedStepFault:

@@ -34,7 +34,7 @@ from weaklink.apps.sweep.session_spec import (
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 # Returns what matters about the effects, and how long that must stay the same.
 WatchRule: TypeAlias = Callable[[Effects], tuple[Hashable, Nanos]]

@@ -10,9 +10,9 @@ from weaklink.checker.lookup import list_model_names
 from weaklink.harness.base.synonyms import SYNONYMS
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
-from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
-from weaklink.harness.contracts.targets import OTHERS, PARTITION_SHAPES
 from weaklink.harness.runner.plans.plan_schema import format_plan_schema
+from weaklink.nemesis.actions import COUNT_TARGETS, ROLE_TARGETS
+from weaklink.nemesis.targets import OTHERS, PARTITION_SHAPES
 
 
 @pytest.mark.slow

@@ -10,7 +10,6 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.event_coverage import EventCoverage
-from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.log import is_verbose
@@ -47,6 +46,7 @@ from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.search.fuzz import fuzz_search
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import NOT_RUN, TriageReport
+from weaklink.nemesis.recorded.overlaps import FaultPair
 
 MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
 

@@ -24,7 +24,6 @@ from weaklink.harness.contracts.external_system import (
     SupportsBackup,
     SupportsVersion,
 )
-from weaklink.harness.contracts.nemesis import Backup, RestoreBackup, StartCommand
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
@@ -32,6 +31,7 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.child_env import add_package_paths, wrap_with_packages
 from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import Backup, RestoreBackup, StartCommand
 
 VERSION_TIMEOUT_S = 1.0
 

@@ -10,7 +10,6 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, has_connection_faults
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
@@ -26,6 +25,7 @@ from weaklink.harness.drivers.live.network.nftables_fabric import (
 )
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
+from weaklink.nemesis.actions import CUT, LINK_EFFECTS, LOSS, has_connection_faults
 
 
 def select_hosts(

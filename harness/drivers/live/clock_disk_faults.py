@@ -14,7 +14,10 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.drivers.live import clocks_and_timers
+from weaklink.harness.drivers.live.control_channel import ClockReading
+from weaklink.harness.drivers.live.disks import wal
+from weaklink.nemesis.actions import (
     DISK_FULL,
     ActionResult,
     BumpClock,
@@ -26,9 +29,6 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StrobeClock,
 )
-from weaklink.harness.drivers.live import clocks_and_timers
-from weaklink.harness.drivers.live.control_channel import ClockReading
-from weaklink.harness.drivers.live.disks import wal
 
 HostCall = Callable[..., Awaitable[Any]]
 ClockReader = Callable[[], Awaitable[ClockReading]]

@@ -28,20 +28,6 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.nemesis import (
-    DISK_CORRUPTED,
-    DISK_FAILING,
-    DISK_FULL,
-    Action,
-    ActionResult,
-    ClockAction,
-    ClusterView,
-    DiskAction,
-    DropLinks,
-    ExternalSystemAction,
-    FillDisk,
-    ShapeLinks,
-)
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live import clock_disk_faults
 from weaklink.harness.drivers.live.backend_selection import select_hosts
@@ -56,8 +42,22 @@ from weaklink.harness.drivers.live.supervisor import HandshakeLauncher, NodeSupe
 from weaklink.harness.drivers.live.trigger_poller import poll_triggers
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
-from weaklink.harness.injection.actions import MembershipTracker, NodeFaults, RoleTracker
-from weaklink.harness.injection.triggers import LOGS, PROGRAM_VERBS, WRITES, TriggerSet
+from weaklink.nemesis.actions import (
+    DISK_CORRUPTED,
+    DISK_FAILING,
+    DISK_FULL,
+    Action,
+    ActionResult,
+    ClockAction,
+    ClusterView,
+    DiskAction,
+    DropLinks,
+    ExternalSystemAction,
+    FillDisk,
+    ShapeLinks,
+)
+from weaklink.nemesis.runtime.actions import MembershipTracker, NodeFaults, RoleTracker
+from weaklink.nemesis.runtime.triggers import LOGS, PROGRAM_VERBS, WRITES, TriggerSet
 
 ReportedStates = dict[NodeId, NodeState | None]  # None if the node reported no state.
 

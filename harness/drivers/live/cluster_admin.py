@@ -36,14 +36,6 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.nemesis import (
-    ADD_NODE,
-    MAINTENANCE,
-    PREPARE_JOIN,
-    REMOVE_NODE,
-    TRANSFER,
-    ClusterView,
-)
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
@@ -51,6 +43,14 @@ from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.nemesis.actions import (
+    ADD_NODE,
+    MAINTENANCE,
+    PREPARE_JOIN,
+    REMOVE_NODE,
+    TRANSFER,
+    ClusterView,
+)
 
 RETRY_DELAY_S = 0.5
 

@@ -15,7 +15,16 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live.child_runtime import await_shielded
+from weaklink.harness.drivers.live.client_pool import LiveClientPool
+from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
+from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
+from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
+from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
+from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import (
     CLIENTS,
     CLUSTER_OPERATIONS,
     Action,
@@ -29,16 +38,7 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartNode,
 )
-from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.child_runtime import await_shielded
-from weaklink.harness.drivers.live.client_pool import LiveClientPool
-from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
-from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
-from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
-from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
-from weaklink.harness.history.op import Op
-from weaklink.harness.injection.actions import (
+from weaklink.nemesis.runtime.actions import (
     admin_op_result,
     apply_action,
     choose_admin_node,

@@ -39,7 +39,6 @@ from weaklink.harness.contracts.driver import (
     WakeCommand,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import PROCESS_ACTIONS, Action, StartNode
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
 from weaklink.harness.drivers.live.adapter_tasks import AdapterTaskMonitor
@@ -51,8 +50,9 @@ from weaklink.harness.drivers.live.cpu_load import CpuLoadMeter
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.op import TRACE_F, Op, observation
-from weaklink.harness.injection.chain_guard import make_data_guard
-from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
+from weaklink.nemesis.actions import PROCESS_ACTIONS, Action, StartNode
+from weaklink.nemesis.runtime.chain_guard import make_data_guard
+from weaklink.nemesis.runtime.executor import NemesisExecutor, ResultCallback
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
 # The controller needs at least this many open files.

@@ -41,7 +41,39 @@ from weaklink.harness.contracts.external_system import (
     fetch_state,
 )
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.state_machine import make_node_state
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
+from weaklink.harness.drivers.live.backend_selection import select_fabric
+from weaklink.harness.drivers.live.cluster import (
+    RESPONSE_TIMEOUT_S,
+    LiveCluster,
+    wait_for_disk_fault_exit,
+)
+from weaklink.harness.drivers.live.cluster_admin import ClusterAdministrator
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
+from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
+from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
+from weaklink.harness.drivers.live.external_startup import StartupSequence
+from weaklink.harness.drivers.live.faketime import ExternalClocks
+from weaklink.harness.drivers.live.hosts.host import Host, RemoteHost, distinct_hosts
+from weaklink.harness.drivers.live.hosts.local import LocalHosts
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network_selection import select_network_class
+from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.prerequisites import (
+    check_fault_programs,
+    check_programs,
+    check_upgrades,
+)
+from weaklink.harness.drivers.live.program_upload import upload_programs
+from weaklink.harness.drivers.live.supervisor import AutoRestarter
+from weaklink.harness.drivers.live.working_directories import WorkingDirectories
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.nemesis.actions import (
     CLIENTS,
     DISK_CORRUPTED,
     DISK_FAILING,
@@ -76,38 +108,6 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     command_ended_state,
 )
-from weaklink.harness.contracts.state_machine import make_node_state
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
-from weaklink.harness.drivers.live.backend_selection import select_fabric
-from weaklink.harness.drivers.live.cluster import (
-    RESPONSE_TIMEOUT_S,
-    LiveCluster,
-    wait_for_disk_fault_exit,
-)
-from weaklink.harness.drivers.live.cluster_admin import ClusterAdministrator
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
-from weaklink.harness.drivers.live.disks.backends import ExternalDisks
-from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
-from weaklink.harness.drivers.live.external_network import ExternalNetwork
-from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
-from weaklink.harness.drivers.live.external_startup import StartupSequence
-from weaklink.harness.drivers.live.faketime import ExternalClocks
-from weaklink.harness.drivers.live.hosts.host import Host, RemoteHost, distinct_hosts
-from weaklink.harness.drivers.live.hosts.local import LocalHosts
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.drivers.live.network_selection import select_network_class
-from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.prerequisites import (
-    check_fault_programs,
-    check_programs,
-    check_upgrades,
-)
-from weaklink.harness.drivers.live.program_upload import upload_programs
-from weaklink.harness.drivers.live.supervisor import AutoRestarter
-from weaklink.harness.drivers.live.working_directories import WorkingDirectories
-from weaklink.harness.history.node_state import NodeId, NodeState
 
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5

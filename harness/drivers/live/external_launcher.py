@@ -19,7 +19,6 @@ from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem, LaunchSpec, NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, DISK_FAILING, DISK_FULL
 from weaklink.harness.drivers.live import clock_disk_faults, host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.admin_actions import ClusterOperator, NodeLayout, describe_launch
@@ -32,7 +31,8 @@ from weaklink.harness.drivers.live.hosts.child_env import locate_working_directo
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec, RemoteHost
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.actions import NodeFaults
+from weaklink.nemesis.actions import CLIENTS, DISK_FAILING, DISK_FULL
+from weaklink.nemesis.runtime.actions import NodeFaults
 
 # How long a node may take to exit after an I/O error, if the fault has been healed meanwhile.
 IO_ERROR_GRACE_PERIOD = 10 * SECOND

@@ -12,7 +12,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.network import peer_identity
@@ -28,6 +27,7 @@ from weaklink.harness.drivers.live.port_reservation import (
     has_tcp_connection,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 
 class ExternalNetwork:

@@ -18,13 +18,13 @@ from weaklink.harness.contracts.external_system import (
     check_ready,
     fetch_role,
 )
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import SupportsHealthCheck
-from weaklink.harness.injection.actions import RoleTracker
+from weaklink.nemesis.actions import Role
+from weaklink.nemesis.runtime.actions import RoleTracker
 
 READY_INTERVAL_S = 0.05
 # A slow start is polled less often, by this fraction of its duration so far. A check can cost the

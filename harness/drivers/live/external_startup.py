@@ -10,7 +10,6 @@ from typing import Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsSetupTasks
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_admin import ClusterAdministrator
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
@@ -19,6 +18,7 @@ from weaklink.harness.drivers.live.external_probes import ReadinessProbe
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.supervisor import NodeSupervisor
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 
 SETUP_RETRY_DELAY_S = 0.3
 # More than one, because a task may need the result of another task of its stage.

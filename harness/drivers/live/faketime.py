@@ -20,13 +20,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import (
-    ActionResult,
-    ClockAction,
-    Nemesis,
-    ResetClock,
-    has_clock_faults,
-)
 from weaklink.harness.drivers.live import clock_disk_faults, clocks_and_timers, vdso_clock
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ClockReading
@@ -34,6 +27,13 @@ from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.process_tree import list_tree
 from weaklink.harness.drivers.live.native_build import ensure_built
 from weaklink.harness.drivers.live.shared_int_array import map_slots, read_slots
+from weaklink.nemesis.actions import (
+    ActionResult,
+    ClockAction,
+    Nemesis,
+    ResetClock,
+    has_clock_faults,
+)
 
 MAX_CLOCK_POLLS = 100  # How many times to check whether a program has read its clock.
 CLOCK_POLL_INTERVAL_S = 0.02

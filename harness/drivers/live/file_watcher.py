@@ -31,7 +31,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.disks import file_calls, seccomp
+from weaklink.harness.drivers.live.hosts import libc, process_tree
+from weaklink.harness.drivers.live.hosts.host import HostGroup, ProcessHandle, ProcessSpec
+from weaklink.harness.history.nemesis_pairing import find_package_name
+from weaklink.harness.history.op import Op
+from weaklink.harness.store.file_events import FileEvent, write_file_events
+from weaklink.nemesis.actions import (
     Action,
     DropLinks,
     FailDiskCalls,
@@ -43,15 +50,8 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     SlowDisk,
 )
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.disks import file_calls, seccomp
-from weaklink.harness.drivers.live.hosts import libc, process_tree
-from weaklink.harness.drivers.live.hosts.host import HostGroup, ProcessHandle, ProcessSpec
-from weaklink.harness.history.nemesis_pairing import find_package_name
-from weaklink.harness.history.op import Op
-from weaklink.harness.injection.file_operations import DELETES, RARE, RENAMES, SYNCS, FileOperation
-from weaklink.harness.injection.triggers import HOLDING_VERBS, TriggerSet, describe_file_operation
-from weaklink.harness.store.file_events import FileEvent, write_file_events
+from weaklink.nemesis.runtime.file_operations import DELETES, RARE, RENAMES, SYNCS, FileOperation
+from weaklink.nemesis.runtime.triggers import HOLDING_VERBS, TriggerSet, describe_file_operation
 
 MAX_HOLD = 3 * SECOND  # A fault may be waiting for another one, which needs the held node.
 MAX_SIGNAL_DELAY = SECOND // 2

@@ -48,8 +48,8 @@ from weaklink.harness.drivers.live.network.connections import (
     SocketAddress,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 from weaklink.harness.runner.building import components
+from weaklink.nemesis.runtime.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 
 # How long a node waits to connect to its peers, which may be busy, before it starts.
 INITIAL_CONNECT_TIMEOUT_S = 1.0

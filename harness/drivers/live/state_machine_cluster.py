@@ -16,15 +16,6 @@ from weaklink.harness.base.durations import HOUR, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    DISK_FULL,
-    ActionResult,
-    ClockAction,
-    DropLinks,
-    ShapeLinks,
-    has_clock_faults,
-)
 from weaklink.harness.drivers.live import clock_disk_faults, control_channel, host_files
 from weaklink.harness.drivers.live.backend_selection import select_fabric
 from weaklink.harness.drivers.live.capture.manifest import (
@@ -42,7 +33,16 @@ from weaklink.harness.drivers.live.network.fabric import StateMachineRouting
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.injection.actions import NodeFaults
+from weaklink.nemesis.actions import (
+    CLIENTS,
+    DISK_FULL,
+    ActionResult,
+    ClockAction,
+    DropLinks,
+    ShapeLinks,
+    has_clock_faults,
+)
+from weaklink.nemesis.runtime.actions import NodeFaults
 
 NODE_MAIN = "weaklink.harness.drivers.live.node_main"
 

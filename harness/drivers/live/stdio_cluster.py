@@ -24,14 +24,6 @@ from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    ActionResult,
-    ClockAction,
-    DirectedLink,
-    DropLinks,
-    ShapeLinks,
-)
 from weaklink.harness.contracts.stdio_node import MessageBody, StdioMessage, StdioSystem
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
@@ -43,9 +35,17 @@ from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
-from weaklink.harness.injection.link_rules import LinkFaults, apply_link_faults
-from weaklink.harness.injection.triggers import RECEIVES, SENDS
 from weaklink.harness.store.message_log import MessageLogWriter
+from weaklink.nemesis.actions import (
+    CLIENTS,
+    ActionResult,
+    ClockAction,
+    DirectedLink,
+    DropLinks,
+    ShapeLinks,
+)
+from weaklink.nemesis.runtime.link_rules import LinkFaults, apply_link_faults
+from weaklink.nemesis.runtime.triggers import RECEIVES, SENDS
 
 # The client ID of handshake messages. No real client has so high a number.
 HARNESS_CLIENT_ID = "c1000000"

@@ -20,7 +20,7 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ProcessHandle
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.actions import RoleTracker
+from weaklink.nemesis.runtime.actions import RoleTracker
 
 READY_TIMEOUT_S = 30.0  # On a busy machine, Python's imports alone can take ten seconds.
 RESTART_DELAY_S = 1.0

@@ -15,8 +15,8 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.injection.file_operations import CREATES
-from weaklink.harness.injection.triggers import LOGS, WRITES, TriggerSet
+from weaklink.nemesis.runtime.file_operations import CREATES
+from weaklink.nemesis.runtime.triggers import LOGS, WRITES, TriggerSet
 
 MIN_POLL_INTERVAL_S = 0.002
 MAX_DUTY_CYCLE = 0.05  # The fraction of the controller's time that polling one node may take.

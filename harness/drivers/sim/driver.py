@@ -33,13 +33,6 @@ from weaklink.harness.contracts.driver import (
     WakeCommand,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import (
-    EXTERNAL_SYSTEM_ACTIONS,
-    PROCESS_ACTIONS,
-    Action,
-    ActionResult,
-    RunAdminOp,
-)
 from weaklink.harness.contracts.performance import (
     BusyTimeCounters,
     MessageCounters,
@@ -65,15 +58,22 @@ from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import EVENT_LIMIT_F, Op, observation
-from weaklink.harness.injection.actions import (
+from weaklink.nemesis.actions import (
+    EXTERNAL_SYSTEM_ACTIONS,
+    PROCESS_ACTIONS,
+    Action,
+    ActionResult,
+    RunAdminOp,
+)
+from weaklink.nemesis.runtime.actions import (
     admin_op_result,
     apply_action,
     choose_admin_node,
     skip_reason,
 )
-from weaklink.harness.injection.bandwidth import BandwidthScheduler
-from weaklink.harness.injection.chain_guard import make_data_guard
-from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
+from weaklink.nemesis.runtime.bandwidth import BandwidthScheduler
+from weaklink.nemesis.runtime.chain_guard import make_data_guard
+from weaklink.nemesis.runtime.executor import NemesisExecutor, ResultCallback
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
 _LIVELOCK_EVENTS = 100_000  # More events than this at a single instant count as a livelock.
@@ -81,7 +81,7 @@ _FAULT_DURATION = 1 * MS  # From the invocation of a nemesis operation to its co
 _DUMP_RETRIES = 12
 _DUMP_RETRY_DELAY = 13 * MS  # A round delay could meet a periodic write every time.
 # The modules whose frames lie between the driver and a node's state machine in a traceback.
-_DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.injection.")
+_DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.nemesis.runtime.")
 
 
 class SimDriver:

@@ -8,7 +8,16 @@ from weaklink.harness.base.durations import HOUR, MS, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.state_machine import ASKED_TAIL, NodeStateMachine, ReportState
+from weaklink.harness.contracts.system import StateMachineSystem, StepChecker, all_node_ids
+from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
+from weaklink.harness.drivers.sim.message_costs import build_node_service_times
+from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
+from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.drivers.sim.random_streams import RandomStreams
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.nemesis.actions import (
     DISK_FULL,
     ActionResult,
     BumpClock,
@@ -24,17 +33,8 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     has_clock_faults,
 )
-from weaklink.harness.contracts.state_machine import ASKED_TAIL, NodeStateMachine, ReportState
-from weaklink.harness.contracts.system import StateMachineSystem, StepChecker, all_node_ids
-from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
-from weaklink.harness.drivers.sim.message_costs import build_node_service_times
-from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
-from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.drivers.sim.random_streams import RandomStreams
-from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.injection.actions import MembershipTracker, NodeFaults, RoleTracker
-from weaklink.harness.injection.triggers import STATE_MACHINE_VERBS, TriggerSet
+from weaklink.nemesis.runtime.actions import MembershipTracker, NodeFaults, RoleTracker
+from weaklink.nemesis.runtime.triggers import STATE_MACHINE_VERBS, TriggerSet
 
 
 class SimCluster:

@@ -15,13 +15,13 @@ from weaklink.harness.client.served import Outcome, classify_operation, classify
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.fault_tolerance import ClusterHealth, LivenessRule
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.nemesis import ADD_NODE, CLIENTS, REMOVE_NODE, DropLinks
 from weaklink.harness.contracts.service_check import MIN_FAILURES
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
+from weaklink.nemesis.actions import ADD_NODE, CLIENTS, REMOVE_NODE, DropLinks
 
 HANG_FACTOR = 10  # A hung request takes this many times as long as any of its peers.
 

@@ -48,8 +48,8 @@ from weaklink.harness.drivers.sim.options import ResumeOrder
 from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.injection.busy_periods import BusyPeriods
-from weaklink.harness.injection.triggers import RECEIVES, TriggerSet
+from weaklink.nemesis.runtime.busy_periods import BusyPeriods
+from weaklink.nemesis.runtime.triggers import RECEIVES, TriggerSet
 
 # The run's hash covers one integer for each input: its time, shifted left by 16 bits, and an ID of
 # its link or recipient. This bit of the ID marks a timer.

@@ -14,13 +14,13 @@ from weaklink.harness.contracts.driver import (
     InterpreterPort,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import STALL_ACTIONS, Action, ActionResult, StallAction
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.driver import LiveDriver, LiveRun
 from weaklink.harness.drivers.vm.protocol import CHANNEL_PATH
 from weaklink.harness.drivers.vm.stalls import StallGroups
 from weaklink.harness.history.op import Op
+from weaklink.nemesis.actions import STALL_ACTIONS, Action, ActionResult, StallAction
 
 
 class VmDriver(LiveDriver):

@@ -9,18 +9,18 @@ from itertools import pairwise
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import (
-    NODE_STATUS_BY_FAULT,
-    FaultInterval,
-    nemesis_events,
-    unavailable_nodes,
-)
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
+from weaklink.nemesis.recorded.intervals import (
+    NODE_STATUS_BY_FAULT,
+    FaultInterval,
+    nemesis_events,
+    unavailable_nodes,
+)
 
 DOWN = "down"
 PAUSED = "paused"

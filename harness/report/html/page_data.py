@@ -15,7 +15,6 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.findings import Finding
@@ -43,6 +42,7 @@ from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.report.plots.swimlanes import build_marks, list_observations
 from weaklink.harness.store.node_logs import LogLine
 from weaklink.harness.store.recording import Recording
+from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events
 
 MAX_OPS = 1_500  # Besides those of the anomalies.
 MAX_LOG_LINES = 2_000  # Shared equally by the nodes.

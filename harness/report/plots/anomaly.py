@@ -12,7 +12,6 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly, QuotedLogEntry
 from weaklink.harness.history.formatting import (
@@ -65,6 +64,7 @@ from weaklink.harness.report.plots.transaction_graph import TransactionGraphPane
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
 from weaklink.harness.report.proof_text import format_violated_level
 from weaklink.harness.store.run_result import capitalize_sentence
+from weaklink.nemesis.recorded.intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 
 WIDTH = 1008.0  # In points; 1400 pixels.
 MAX_OPS_WITHOUT_CYCLE = 26  # A cycle is always drawn with all its operations.

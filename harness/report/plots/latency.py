@@ -9,7 +9,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
 from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_impacts
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.history.formatting import pluralize, sanitize_line
@@ -19,6 +18,7 @@ from weaklink.harness.report.plots.palette import OUTCOME_COLORS
 from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.report.plots.svg import Point
 from weaklink.harness.report.plots.time_chart import RIGHT, ChartPanel, TimeChart
+from weaklink.nemesis.recorded.intervals import FaultInterval, exclude_epochs
 
 MAX_POINTS = 20_000
 MAX_OUTAGES = 12

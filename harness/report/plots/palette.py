@@ -7,7 +7,7 @@ MUTED_COLOR = "#565F6A"
 GRID_COLOR = "#C9CFD6"
 RED = "#D1242F"
 OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
-_FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
+_FAULT_COLORS = {  # By fault kind; see nemesis.actions.FAULT_KINDS.
     "partition": "#E9DCA0",
     "nemesis": "#E9DCA0",  # Jepsen's start and stop, which do not name their fault.
     "packet": "#D1E8A0",

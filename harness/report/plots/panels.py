@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis import fault_intervals
-from weaklink.harness.analysis.fault_intervals import FaultInterval, NemesisEvent, exclude_epochs
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F
 from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
 from weaklink.harness.report.plots.palette import MUTED_COLOR, get_fault_color
+from weaklink.nemesis.recorded import intervals as fault_intervals
+from weaklink.nemesis.recorded.intervals import FaultInterval, NemesisEvent, exclude_epochs
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.analysis.outages import IDLE_THRESHOLD
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import History
@@ -23,6 +22,7 @@ from weaklink.harness.report.plots.time_chart import (
     choose_ticks,
     format_tick,
 )
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 _BIN_WIDTHS_S = (
     0.001,

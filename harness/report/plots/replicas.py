@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from weaklink.harness.analysis.fault_intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.formatting import (
     flatten_state,
@@ -35,6 +34,7 @@ from weaklink.harness.report.plots.palette import (
     TEXT_COLOR,
 )
 from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
+from weaklink.nemesis.recorded.intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

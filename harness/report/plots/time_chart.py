@@ -7,12 +7,12 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
 from weaklink.harness.report.plots.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
 from weaklink.harness.report.plots.svg import Point, SvgDrawing
+from weaklink.nemesis.recorded.intervals import FaultInterval, exclude_epochs
 
 WIDTH = 1008.0  # All lengths are in points.
 LEFT = 70.0

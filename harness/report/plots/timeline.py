@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_client, format_time, pluralize
@@ -24,6 +23,7 @@ from weaklink.harness.report.plots.swimlanes import (
     list_observations,
 )
 from weaklink.harness.report.plots.time_chart import TimeChart
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 MAX_OPS = 20_000
 _MIN_BAR_WIDTH = 1.0  # In points, like the heights.

@@ -10,7 +10,7 @@ import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from weaklink import nemesis, systems
+from weaklink import systems
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import PlanWarning
 from weaklink.harness.base.options import (
@@ -20,7 +20,12 @@ from weaklink.harness.base.options import (
     is_duration_option,
     options_type,
 )
-from weaklink.harness.contracts.targets import (
+from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.plan.yaml_source import PlanNode
+from weaklink.harness.runner.building.components import system_factory
+from weaklink.nemesis.faults import REGISTRY as FAULTS
+from weaklink.nemesis.targets import (
     GroupsTarget,
     NodeSetTarget,
     Target,
@@ -28,10 +33,6 @@ from weaklink.harness.contracts.targets import (
     list_names,
     parse_targets,
 )
-from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.plan.yaml_source import PlanNode
-from weaklink.harness.runner.building.components import system_factory
 
 # Other tools, such as Toxiproxy, take these in milliseconds.
 _LATENCY_KEYS = ("delay", "jitter", "latency")
@@ -51,11 +52,11 @@ def _find_ambiguities(plan: Plan) -> Iterator[tuple[OptionPath, str]]:
         yield from _find_missing_units(("system",), struct, plan.system.options, limit)
     yield from _find_missing_units(("driver_options",), SimOptions, plan.driver_options, limit)
     for index, fault in enumerate(plan.nemesis):
-        if fault.name not in nemesis.REGISTRY:
+        if fault.name not in FAULTS:
             continue
         if message := _explain_bare_list(fault):
             yield ("nemesis", index, "targets"), message
-        struct = options_type(nemesis.REGISTRY[fault.name])
+        struct = options_type(FAULTS[fault.name])
         yield from _find_missing_units(("nemesis", index), struct, fault.options, limit)
 
 

@@ -15,7 +15,6 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.generator import Generator
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
-from weaklink.harness.injection.triggers import parse_triggers
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
@@ -23,7 +22,8 @@ from weaklink.harness.runner.building.checkers import CheckerBuilder
 from weaklink.harness.runner.building.generators import GeneratorBuilder
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
-from weaklink.nemesis.package import compose_packages
+from weaklink.nemesis.runtime.triggers import parse_triggers
+from weaklink.nemesis.schedule.package import compose_packages
 
 
 class RunAssembler:

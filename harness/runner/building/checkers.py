@@ -17,10 +17,10 @@ from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.driver_options import limits_bandwidth
-from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
+from weaklink.nemesis.validation.kinds import fault_kind
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 

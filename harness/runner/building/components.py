@@ -35,10 +35,8 @@ from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import Nemesis
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import StateMachineSystem, System, is_import_path, is_plugin
-from weaklink.harness.contracts.targets import is_node_name
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
@@ -49,11 +47,13 @@ from weaklink.harness.runner.building.seeded_bugs import (
     system_bugs,
 )
 from weaklink.harness.runner.building.system_config import effective_system
+from weaklink.nemesis.actions import Nemesis
+from weaklink.nemesis.targets import is_node_name
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
 
 if TYPE_CHECKING:
-    from weaklink.nemesis.package import NemesisPackage
-    from weaklink.nemesis.target_validation import TargetScope
+    from weaklink.nemesis.schedule.package import NemesisPackage
+    from weaklink.nemesis.validation.targets import TargetScope
 
 
 def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
@@ -330,9 +330,9 @@ def build_fault(
     `index` is the fault's position in the plan's `nemesis` list, and `name` identifies it in the
     history.
     """
-    from weaklink.nemesis import REGISTRY as FAULTS
-    from weaklink.nemesis.custom import build_custom_package
-    from weaklink.nemesis.package import build_package
+    from weaklink.nemesis.faults import REGISTRY as FAULTS
+    from weaklink.nemesis.faults.custom import build_custom_package
+    from weaklink.nemesis.schedule.package import build_package
 
     if is_import_path(fault.name):
         build = partial(build_custom_package, import_plugin(fault.name))
@@ -353,7 +353,7 @@ def build_noop_nemesis(
     `link_faults` are the kinds of network fault that the driver should still be prepared to apply,
     and `actions` are the other types of action.
     """
-    from weaklink.nemesis.package import compose_packages
+    from weaklink.nemesis.schedule.package import compose_packages
 
     nemesis: Any = compose_packages([]).nemesis
     nemesis.disturbs = link_faults

@@ -10,12 +10,12 @@ from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SimulationSupport
 from weaklink.harness.contracts.fault_tolerance import FUSE_FAULTS
-from weaklink.harness.contracts.nemesis import BumpClock
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
-from weaklink.harness.runner.building.fault_kinds import iter_known_faults
+from weaklink.nemesis.actions import BumpClock
+from weaklink.nemesis.targets import parse_targets
+from weaklink.nemesis.validation.kinds import iter_known_faults
 
 
 @runtime_checkable
@@ -84,7 +84,7 @@ def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
 def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalSystem) -> str:
     """Return why the clock of one of a fault's targets cannot be changed, or "" if all can."""
     from weaklink.harness.drivers.live.faketime import explain_fixed_clock
-    from weaklink.nemesis.target import find_representative_nodes
+    from weaklink.nemesis.faults.target import find_representative_nodes
 
     if BumpClock in system.capabilities.unsupported_actions:  # `check_fault` reports that.
         return ""

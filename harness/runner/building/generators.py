@@ -8,7 +8,6 @@ from typing import Any
 from msgspec import json
 
 from weaklink.harness import generator as gen
-from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.read_ops import is_read
@@ -52,7 +51,8 @@ from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.nemesis.package import compose_packages
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES
+from weaklink.nemesis.schedule.package import compose_packages
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 from weaklink.workloads.service_check import ServiceCheck, ServiceCheckSettings, await_health
 from weaklink.workloads.watcher import WorkloadWatcher

@@ -16,7 +16,6 @@ from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, V
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
-from weaklink.harness.contracts.nemesis import STALL_ACTIONS, FailDiskCalls
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
@@ -25,16 +24,17 @@ from weaklink.harness.plan.parser import ParsedPlan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
-from weaklink.harness.runner.building.fault_limits import may_destroy_data
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import check_fuzz_options
 from weaklink.harness.runner.building.system_config import locate_errors, log_rules
 from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, try_build
 from weaklink.harness.runner.building.workload_support import find_support_error
-from weaklink.nemesis.chains import find_chain_errors
-from weaklink.nemesis.package import NemesisPackage
-from weaklink.nemesis.target import find_representative_nodes
-from weaklink.nemesis.target_validation import TargetScope
+from weaklink.nemesis.actions import STALL_ACTIONS, FailDiskCalls
+from weaklink.nemesis.faults.target import find_representative_nodes
+from weaklink.nemesis.schedule.chains import find_chain_errors
+from weaklink.nemesis.schedule.package import NemesisPackage
+from weaklink.nemesis.validation.limits import may_destroy_data
+from weaklink.nemesis.validation.targets import TargetScope
 
 
 class CheckablePlan(Struct, frozen=True):

@@ -23,10 +23,10 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
-from weaklink.harness.runner.building.declared_faults import add_plan_faults
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.runner.building.workload_builder import create_workload_builder, try_build
+from weaklink.nemesis.validation.declarations import add_plan_faults
 
 _SystemBuilder = Callable[[SystemSpec], System]
 

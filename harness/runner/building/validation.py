@@ -21,7 +21,26 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsBackup
 from weaklink.harness.contracts.fault_tolerance import STOPPED_NODE_CANNOT_LEAVE
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.performance import LIMITS_CHECK
+from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.system import (
+    System,
+    all_node_ids,
+    check_node,
+    is_import_path,
+    short_name,
+)
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.drivers.sim import message_costs
+from weaklink.harness.plan.kind import STANDARD_KIND
+from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, ScheduledOp
+from weaklink.harness.runner.building.system_config import (
+    check_log_services,
+    check_single_program,
+    runs_as_service,
+)
+from weaklink.harness.runner.building.workload_builder import DeclaredCheck
+from weaklink.nemesis.actions import (
     CORRUPT_FILE,
     MAINTENANCE,
     QUORUM_SAFE,
@@ -32,16 +51,8 @@ from weaklink.harness.contracts.nemesis import (
     Nemesis,
     TerminateNode,
 )
-from weaklink.harness.contracts.performance import LIMITS_CHECK
-from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import (
-    System,
-    all_node_ids,
-    check_node,
-    is_import_path,
-    short_name,
-)
-from weaklink.harness.contracts.targets import (
+from weaklink.nemesis.runtime.triggers import check_triggers
+from weaklink.nemesis.targets import (
     GroupsTarget,
     GrudgeTarget,
     NameKind,
@@ -50,22 +61,11 @@ from weaklink.harness.contracts.targets import (
     TargetNames,
     list_names,
 )
-from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.drivers.sim import message_costs
-from weaklink.harness.injection.triggers import check_triggers
-from weaklink.harness.plan.kind import STANDARD_KIND
-from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, ScheduledOp
-from weaklink.harness.runner.building.fault_kinds import iter_known_faults
-from weaklink.harness.runner.building.system_config import (
-    check_log_services,
-    check_single_program,
-    runs_as_service,
-)
-from weaklink.harness.runner.building.workload_builder import DeclaredCheck
+from weaklink.nemesis.validation.kinds import iter_known_faults
 from weaklink.systems import get_system_traits
 
 if TYPE_CHECKING:
-    from weaklink.nemesis.package import NemesisPackage
+    from weaklink.nemesis.schedule.package import NemesisPackage
 
 # The checks that a run may perform although neither its plan nor its workload names them.
 AUTOMATIC_CHECKS = frozenset(
@@ -344,7 +344,7 @@ def check_fault(
 def _check_duplicated_requests(
     path: OptionPath, nemesis: Nemesis, targets: Sequence[Target]
 ) -> Iterator[OptionError]:
-    from weaklink.nemesis.network import LinkNemesis
+    from weaklink.nemesis.faults.network import LinkNemesis
 
     if isinstance(nemesis, LinkNemesis) and nemesis.resolver.may_select_clients(targets):
         message = (
@@ -359,12 +359,12 @@ def _check_majority_survives(
 ) -> Iterator[OptionError]:
     """Yield an error if a fault would take away a majority that the system cannot regain."""
     if fault.name == "replace":
-        from weaklink.nemesis.replace_node import MIN_MEMBERS, TOO_FEW_MEMBERS
+        from weaklink.nemesis.faults.replace_node import MIN_MEMBERS, TOO_FEW_MEMBERS
 
         if len(system.nodes) < MIN_MEMBERS:
             yield OptionError(path, TOO_FEW_MEMBERS, OptionCode.CONFLICT)
     if fault.name == CORRUPT_FILE and not fault.options.get("allow_outage"):
-        from weaklink.nemesis.file_corruption import exceeds_minority
+        from weaklink.nemesis.faults.file_corruption import exceeds_minority
 
         if exceeds_minority(targets, system):
             message = (
@@ -405,8 +405,8 @@ def _check_targets(
     path: OptionPath, options: Mapping[str, Any], package: NemesisPackage, system: System
 ) -> Iterator[OptionError]:
     """Yield an error for each target to which a fault cannot be applied. Its names are valid."""
-    from weaklink.nemesis.network import LinkNemesis
-    from weaklink.nemesis.target import find_representative_nodes
+    from weaklink.nemesis.faults.network import LinkNemesis
+    from weaklink.nemesis.faults.target import find_representative_nodes
 
     nemesis = package.nemesis
     if isinstance(system, ExternalSystem):

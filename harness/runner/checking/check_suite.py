@@ -16,11 +16,11 @@ from weaklink.checker.base.limited_check import (
     explain_verdict,
     reach_verdict,
 )
-from weaklink.harness.analysis.absent_nodes import omit_unrestored_replicas
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Checker, CheckResult, CheckStages, iter_check_stages
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.absent_nodes import omit_unrestored_replicas
 
 LIMIT_HINTS = (
     "use `weaklink check RUN` with a longer --timeout",

@@ -288,7 +288,6 @@ class HistoryCheck:
         return run_within_limits(self._budget, partial(self._write_plots, plot_dir))
 
     def _write_plots(self, plot_dir: Path) -> tuple[list[Path], list[str]]:
-        from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
         from weaklink.harness.report.anomaly_files import (
             ANOMALIES_DIR,
             OUTPUT_SUFFIXES,
@@ -297,6 +296,7 @@ class HistoryCheck:
         from weaklink.harness.report.html.run_page import PAGE_FILE, write_history_page
         from weaklink.harness.report.warnings import RenderErrorLog
         from weaklink.harness.store.file_ownership import replacing_files
+        from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 
         directory = self.choose_plot_directory(plot_dir)
         ensure_inside(plot_dir, directory, directory / ANOMALIES_DIR)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from weaklink.harness.analysis.absent_nodes import find_unrestored_nodes
-from weaklink.harness.analysis.damaged_nodes import DamagedNodes
-from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.warnings import describe_unparsed_reads, find_unparsed_reads
 from weaklink.harness.store.run_result import COMPLETENESS_CHECK
+from weaklink.nemesis.recorded.absent_nodes import find_unrestored_nodes
+from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.windows import FaultWindows
 from weaklink.systems import get_system_traits
 
 

@@ -8,7 +8,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.bottlenecks import ClientSetup, find_bottlenecks
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.outages import find_longest_outage, list_measured_requests
 from weaklink.harness.analysis.performance import (
     RunPerformance,
@@ -23,6 +22,7 @@ from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.driving import FinishedRun
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 SATURATED_CPU_SHARE = 0.85
 

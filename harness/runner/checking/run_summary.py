@@ -8,8 +8,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.run import node_reports
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
-from weaklink.harness.analysis.fault_overlaps import find_overlapping_faults
 from weaklink.harness.analysis.recovery_times import RecoveryTimes, measure_recovery_times
 from weaklink.harness.analysis.time_use import TimeUse, divide_run_clock
 from weaklink.harness.base import hash_seed
@@ -17,7 +15,6 @@ from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict, ViolationAlarm
-from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
@@ -32,7 +29,6 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
     warn_weak_reads,
 )
-from weaklink.harness.runner.building.fault_limits import warn_untolerated_faults
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.accepted_failures import (
     format_signature,
@@ -55,6 +51,10 @@ from weaklink.harness.store.run_result import (
     get_main_remedy,
     primary_failures,
 )
+from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
+from weaklink.nemesis.recorded.overlaps import find_overlapping_faults
+from weaklink.nemesis.validation.limits import warn_untolerated_faults
 from weaklink.systems import get_system_traits
 
 

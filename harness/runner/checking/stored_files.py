@@ -8,14 +8,14 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.file_kinds import FileDamage, FileKinds, StoredFiles
 from weaklink.harness.base.file_globs import generalize_path
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
+from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 MAX_FILES_PER_NODE = 5000
 

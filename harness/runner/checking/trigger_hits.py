@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.analysis.event_coverage import STOPPING_FAULTS, AimedFault, RoleHistory
-from weaklink.harness.analysis.fault_intervals import FaultInterval
-from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.contracts.system import StateMachineSystem, System
 from weaklink.harness.history.history import History
-from weaklink.harness.injection.file_operations import RARE
-from weaklink.harness.injection.triggers import normalize_trigger, parse_triggers
 from weaklink.harness.plan.schema import Plan, list_package_names
+from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.recorded.intervals import FaultInterval
+from weaklink.nemesis.runtime.file_operations import RARE
+from weaklink.nemesis.runtime.triggers import normalize_trigger, parse_triggers
 
 
 def find_trigger_hits(

@@ -9,9 +9,9 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureError
-from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
+from weaklink.nemesis.actions import find_fault_kind
 
 MIN_FAILED_OPS = 20  # Per kind of operation.
 GRACE_PERIOD = 10 * SECOND  # The system may still be electing its first leader.

@@ -18,7 +18,6 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError, truncate_middle
 from weaklink.harness.base.log_patterns import LogPattern, PatternTimeoutError
 from weaklink.harness.contracts.driver import DriverCommand, InterpreterPort
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.history.antithesis_assertions import (
     ASSERTION_FILE_GLOB,
     AssertionReport,
@@ -34,6 +33,7 @@ from weaklink.harness.store.node_logs import (
     read_node_log,
     separate_stack_dumps,
 )
+from weaklink.nemesis.actions import CORRUPT_FILE
 
 MIN_POLL_INTERVAL = 5 * MS  # Raised to 1 ms per node in larger clusters.
 # Context of a forbidden line. More follows it, because that is where a stack trace is.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaklink import checker, nemesis, systems, workloads
+from weaklink import checker, systems, workloads
 from weaklink.checker.lookup import list_model_names
+from weaklink.nemesis.faults import REGISTRY as FAULTS
 
 
 def list_component_names() -> Iterable[tuple[str, list[str]]]:
@@ -13,6 +14,6 @@ def list_component_names() -> Iterable[tuple[str, list[str]]]:
     yield "systems", list(systems.REGISTRY)
     yield "databases", list(systems.EXTERNAL_SYSTEMS)
     yield "workloads", list(workloads.REGISTRY)
-    yield "faults", list(nemesis.REGISTRY)
+    yield "faults", list(FAULTS)
     yield "checkers", ["linearizable", *checker.REGISTRY]
     yield "models", list_model_names()

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 from string import digits
 
-from weaklink import nemesis
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts
 from weaklink.harness.runner.building.packages import RunPackages
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.nemesis.description import FaultDescriber
-from weaklink.nemesis.options import FaultOptions
+from weaklink.nemesis.faults import REGISTRY as FAULTS
+from weaklink.nemesis.faults.description import FaultDescriber
+from weaklink.nemesis.faults.options import FaultOptions
+from weaklink.nemesis.targets import parse_targets
 from weaklink.systems import get_system_traits
 
 
@@ -87,7 +87,7 @@ def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
     describer = FaultDescriber(resolved.valid_system, roles, plan.time_limit, plan.nemesis_interval)
     for number, fault in enumerate(plan.nemesis, 1):
         yield f"Fault {number}, {fault.name}:"
-        factory = nemesis.REGISTRY.get(fault.name)
+        factory = FAULTS.get(fault.name)
         if factory is None:
             yield "  This is your own code, which is not imported until the plan runs."
             continue

@@ -10,9 +10,8 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from weaklink import checker, nemesis, systems, workloads
+from weaklink import checker, systems, workloads
 from weaklink.harness.base.options import Options, compile_shape, options_type
-from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.schema import (
@@ -25,6 +24,8 @@ from weaklink.harness.plan.schema import (
 from weaklink.harness.runner.building.components import system_factory
 from weaklink.harness.runner.building.driver_options import build_options_struct
 from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
+from weaklink.nemesis.faults import REGISTRY as FAULTS
+from weaklink.nemesis.runtime.triggers import ScheduleOptions
 
 _MAX_INLINE_LENGTH = 320
 _PLUGIN = {"description": "User code, as module:factory.", "type": "string", "pattern": ":"}
@@ -193,7 +194,7 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
 
 def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
     """Return the JSON Schema for one entry of a plan's `nemesis` list."""
-    structs = {name: _require_options_type(factory) for name, factory in nemesis.REGISTRY.items()}
+    structs = {name: _require_options_type(factory) for name, factory in FAULTS.items()}
     schema = _component_schema(builder, "fault", structs, {}, {})
     schedule = {"properties": builder.build_struct(ScheduleOptions)["properties"]}
     schema["then"]["allOf"].append({"if": _has_key("fault", _PLUGIN), "then": schedule})

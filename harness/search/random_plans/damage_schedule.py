@@ -27,7 +27,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.file_kinds import FileDamage, FileKinds
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
@@ -45,6 +44,7 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_leading_roles,
     list_maintenance_tasks,
 )
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE
 
 # One run in this many damages files: until each kind has had its turns, and from then on.
 FIRST_ROUND_PERIOD = 2

@@ -16,10 +16,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.nemesis import CLIENTS, TRIGGER_NODE
 from weaklink.harness.contracts.system import System
-from weaklink.harness.contracts.targets import OTHERS, TOGETHER
-from weaklink.harness.injection.triggers import END_SUFFIX, MEMBER_ADDED, candidate_triggers
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import (
     format_ms,
@@ -31,6 +28,9 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     RECONFIGURATIONS,
     list_leading_roles,
 )
+from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
+from weaklink.nemesis.runtime.triggers import END_SUFFIX, MEMBER_ADDED, candidate_triggers
+from weaklink.nemesis.targets import OTHERS, TOGETHER
 
 CHAIN_FAULTS = frozenset({"partition", "kill"})  # A system must tolerate these.
 MAX_CHAINS = 10  # Per run.

@@ -8,22 +8,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
-from weaklink.harness.contracts.nemesis import (
-    CORRUPT_FILE,
-    FAULT_ALIASES,
-    TRIGGER_NODE,
-    get_declared_name,
-)
 from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.contracts.targets import ONE_OF, to_explicit_form
 from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
 from weaklink.harness.search.random_plans import boundary_values
@@ -39,6 +29,11 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     is_reusable,
     sample_declared_fault,
 )
+from weaklink.nemesis.actions import CORRUPT_FILE, FAULT_ALIASES, TRIGGER_NODE, get_declared_name
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES
+from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
+from weaklink.nemesis.targets import ONE_OF, to_explicit_form
+from weaklink.nemesis.validation.kinds import fault_kind
 
 # Sampled more often than the others.
 FAVORED_KINDS = ("partition", "partition", "kill", "membership")

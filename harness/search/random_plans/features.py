@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from weaklink.harness.client.spellings import ALL_SPELLINGS
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.features import Feature, Spelling
-from weaklink.harness.contracts.nemesis import MAINTENANCE
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_settings
 from weaklink.harness.search.random_plans.rotation import rotate
+from weaklink.nemesis.actions import MAINTENANCE
 
 SPELLINGS = "spellings"  # The option of the system.
 

@@ -14,9 +14,6 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
-from weaklink.harness.contracts.nemesis import CLIENTS, TRIGGER_NODE
-from weaklink.harness.contracts.targets import to_explicit_form
-from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
@@ -29,6 +26,9 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_leading_roles,
     sample_declared_fault,
 )
+from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
+from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
+from weaklink.nemesis.targets import to_explicit_form
 
 MAX_EPISODES = 12
 MAX_FAILOVERS = 60  # Per run.

@@ -24,15 +24,7 @@ from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.contracts.features import BULK_LOAD
-from weaklink.harness.contracts.nemesis import (
-    CORRUPT_FILE,
-    MAINTENANCE,
-    TRIGGER_NODE,
-    get_declared_name,
-)
-from weaklink.harness.contracts.targets import TOGETHER
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.file_operations import CREATES, DELETES, RARE
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
@@ -54,6 +46,9 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_maintenance_tasks,
     sample_declared_fault,
 )
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE, get_declared_name
+from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RARE
+from weaklink.nemesis.targets import TOGETHER
 
 STRATEGY_SHARE = 0.4  # Of the run's time, like the next one.
 ENDING_SHARE = 0.25

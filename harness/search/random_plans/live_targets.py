@@ -8,9 +8,12 @@ from random import Random
 from msgspec import Struct
 
 from weaklink.harness.contracts.fault_tolerance import FaultLimit
-from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.contracts.targets import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
+from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.targets import (
     TARGET_KEYS,
     NameKind,
     NodeSetTarget,
@@ -21,9 +24,6 @@ from weaklink.harness.contracts.targets import (
     name_nodes,
     parse_targets,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 
 MIN_SIZE_WITH_MINORITY = 3
 SHARD_WEIGHT = 6  # Shards hold the data and the open transactions, so they get most faults.

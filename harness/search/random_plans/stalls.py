@@ -11,14 +11,14 @@ from random import Random
 
 from weaklink.harness.base.durations import MS, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.nemesis import STALL
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.contracts.targets import NodeSetTarget, dump_targets, name_nodes
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults
+from weaklink.nemesis.actions import STALL
+from weaklink.nemesis.targets import NodeSetTarget, dump_targets, name_nodes
 
 STALL_PROBABILITY = 0.75  # The other runs can show that a failure needs no stalls.
 MAX_LENGTH_US = (100, 100_000)

@@ -13,14 +13,14 @@ from typing import Any
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE, STALL, get_declared_name
 from weaklink.harness.contracts.system import System
-from weaklink.harness.contracts.targets import to_explicit_form
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.declared_faults import list_default_faults
-from weaklink.harness.runner.building.fault_kinds import fault_kind
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, STALL, get_declared_name
+from weaklink.nemesis.targets import to_explicit_form
+from weaklink.nemesis.validation.declarations import list_default_faults
+from weaklink.nemesis.validation.kinds import fault_kind
 
 RECONFIGURATIONS = ("membership", "transfer", "move-shards")
 CLOCK_FAULTS = ("bump-clock", "strobe-clock")

@@ -10,12 +10,28 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import LEADING_ROLES, is_disturbing, nemesis_events
 from weaklink.harness.base.durations import MS, US, Nanos, parse_duration, serialize_duration
 from weaklink.harness.base.file_globs import generalize_path
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.contracts.targets import (
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
+from weaklink.harness.search.shrinker.plan_times import (
+    LIVE_MARGIN,
+    TRIGGER_SLACK,
+    floor_to_ms,
+    get_fault_start,
+)
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES, is_disturbing, nemesis_events
+from weaklink.nemesis.runtime.file_operations import RARE
+from weaklink.nemesis.runtime.triggers import (
+    FILE_VERBS,
+    PROGRAM_VERBS,
+    SCHEDULE_KEYS,
+    parse_triggers,
+    trigger_verb,
+)
+from weaklink.nemesis.targets import (
     GrudgeTarget,
     NodeSetTarget,
     Target,
@@ -24,22 +40,6 @@ from weaklink.harness.contracts.targets import (
     name_nodes,
     parse_name,
     parse_targets,
-)
-from weaklink.harness.history.history import History
-from weaklink.harness.injection.file_operations import RARE
-from weaklink.harness.injection.triggers import (
-    FILE_VERBS,
-    PROGRAM_VERBS,
-    SCHEDULE_KEYS,
-    parse_triggers,
-    trigger_verb,
-)
-from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
-from weaklink.harness.search.shrinker.plan_times import (
-    LIVE_MARGIN,
-    TRIGGER_SLACK,
-    floor_to_ms,
-    get_fault_start,
 )
 
 MOMENTARY_FAULTS = (MAINTENANCE, "transfer")  # These are over once they have been applied.

@@ -12,14 +12,14 @@ from weaklink.harness.analysis.ledger import find_workload_start
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import find_crash_time
-from weaklink.harness.contracts.nemesis import STALL
-from weaklink.harness.contracts.targets import list_names
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.random_plans.features import list_spellings
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults, get_targets
 from weaklink.harness.search.shrinker.plan_times import get_fault_end, get_fault_start
+from weaklink.nemesis.actions import STALL
+from weaklink.nemesis.targets import list_names
 
 STALL_WEIGHT = 4  # Stalls on one node during a whole run count as this many further faults.
 

@@ -6,8 +6,6 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE, MAINTENANCE
-from weaklink.harness.contracts.targets import NodeSetTarget, name_nodes
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.shrinker.explicit_faults import get_targets
 from weaklink.harness.search.shrinker.failing_run import FailingRun, get_failure_time
@@ -20,6 +18,8 @@ from weaklink.harness.search.shrinker.plan_times import (
     shift_times,
 )
 from weaklink.harness.search.shrinker.trimming import truncate_after_failure
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE
+from weaklink.nemesis.targets import NodeSetTarget, name_nodes
 
 RECENT_FAULTS = 3  # How many of the faults before a live failure are tried first.
 

@@ -17,8 +17,8 @@ from typing import Any
 
 from tests.support.conformance.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import DropLinks, PauseNode, ShapeLinks
 from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.nemesis.actions import DropLinks, PauseNode, ShapeLinks
 
 HAS_DELAY = sys.argv[5:] == ["delay"]
 

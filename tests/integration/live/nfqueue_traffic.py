@@ -17,11 +17,11 @@ from pathlib import Path
 import msgspec
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.nemesis import HealLinks, ShapeLinks
 from weaklink.harness.drivers.live.hosts.capability_probe import IPTABLES_MANGLE
 from weaklink.harness.drivers.live.network import nfqueue_main
 from weaklink.harness.drivers.live.network.tc_nft_commands import INBOUND, PacketMatch
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.nemesis.actions import HealLinks, ShapeLinks
 
 SOURCE = "127.0.0.2"
 TARGET = "127.0.0.1"

@@ -18,10 +18,10 @@ from tests.support.conformance.driver_conformance import get_view, poll_until
 from tests.support.conformance.scenario import GetView, InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.contracts.nemesis import KillNode, PauseNode, ResumeNode, StartNode, WipeNode
 from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
+from weaklink.nemesis.actions import KillNode, PauseNode, ResumeNode, StartNode, WipeNode
 
 pytestmark = pytest.mark.live
 

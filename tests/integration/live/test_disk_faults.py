@@ -18,14 +18,6 @@ from tests.support.conformance.driver_conformance import (
 from tests.support.conformance.scenario import RunOp, WaitFor
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import (
-    Action,
-    HealDisk,
-    KillNode,
-    PowerFailure,
-    SlowDisk,
-    StartNode,
-)
 from weaklink.harness.drivers.live.clocks_and_timers import SkewedNodeClock, write_clock_fault
 from weaklink.harness.drivers.live.disks.wal import (
     DISK_CONTROL_FILE,
@@ -41,6 +33,7 @@ from weaklink.harness.drivers.live.disks.wal import (
     set_sync_delay,
 )
 from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.nemesis.actions import Action, HealDisk, KillNode, PowerFailure, SlowDisk, StartNode
 
 
 def open_wal(wal: Path) -> WalFile:

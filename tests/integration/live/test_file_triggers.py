@@ -19,7 +19,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live import file_watcher
@@ -30,6 +29,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
 from weaklink.harness.store.file_events import FILE_EVENTS_FILE, FileEvent
+from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
 UNAVAILABLE = seccomp.explain_unholdable()
 pytestmark = pytest.mark.skipif(bool(UNAVAILABLE), reason=UNAVAILABLE)

@@ -18,7 +18,6 @@ import pytest
 
 from tests.support.fuse_mount import FuseDiskMount, write
 from weaklink.harness.base.file_names import SYNCED_DIR
-from weaklink.harness.contracts.nemesis import PowerFailure
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
@@ -32,6 +31,7 @@ from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.hosts.process_tree import kill_trees
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.shared_int_array import read_slots
+from weaklink.nemesis.actions import PowerFailure
 
 pytestmark = pytest.mark.needs("disk faults (databases)")
 

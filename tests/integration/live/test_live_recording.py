@@ -18,14 +18,6 @@ from weaklink.harness.base.durations import HOUR
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult
-from weaklink.harness.contracts.nemesis import (
-    BumpClock,
-    DropLinks,
-    HealLinks,
-    KillNode,
-    ShapeLinks,
-    StartNode,
-)
 from weaklink.harness.drivers.live.capture import assembly
 from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, CaptureManifest
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -44,6 +36,14 @@ from weaklink.harness.store.recording import (
 )
 from weaklink.harness.store.recording_focus import choose_watched_focus
 from weaklink.harness.store.run_result import RunResult
+from weaklink.nemesis.actions import (
+    BumpClock,
+    DropLinks,
+    HealLinks,
+    KillNode,
+    ShapeLinks,
+    StartNode,
+)
 
 pytestmark = pytest.mark.live
 

@@ -13,10 +13,10 @@ import pytest
 import weaklink
 from tests.support.builders.programs import REGISTER_CLIENT
 from tests.support.paths import ROOT
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 FAKE_NODE = str(Path(__file__).with_name("fake_node.py"))

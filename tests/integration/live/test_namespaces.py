@@ -43,7 +43,13 @@ from weaklink.harness.contracts.driver import (
     InterpreterPort,
 )
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.drivers.live.hosts import capability_probe
+from weaklink.harness.drivers.live.hosts.capability_probe import which
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.nemesis.actions import (
     CLIENTS,
     DropLinks,
     HealLinks,
@@ -52,12 +58,6 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartNode,
 )
-from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.hosts import capability_probe
-from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
 
 pytestmark = [
     pytest.mark.live,

@@ -6,7 +6,6 @@ import json
 
 from tests.support.conformance.driver_conformance import N1_TO_N2
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import ShapeLinks
 from weaklink.harness.drivers.live.network import tc_nft_commands
 from weaklink.harness.drivers.live.network.tc_nft_commands import (
     INBOUND,
@@ -14,6 +13,7 @@ from weaklink.harness.drivers.live.network.tc_nft_commands import (
     NetemCounters,
     PacketMatch,
 )
+from weaklink.nemesis.actions import ShapeLinks
 
 
 def test_link_packets_are_redirected_to_dedicated_ifb_device() -> None:

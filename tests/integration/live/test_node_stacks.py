@@ -18,7 +18,6 @@ from tests.support.live.scripted_programs import run_on_program
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.contracts.driver import DumpStacksCommand
-from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.drivers.live.hosts.stack_dump import dump_stacks, read_core_stack
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.script import tell_driver
@@ -28,6 +27,7 @@ from weaklink.harness.runner.building.build import assemble_test
 from weaklink.harness.runner.monitoring.log_monitor import find_forbidden_lines
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.store.node_logs import read_all_logs, separate_stack_dumps
+from weaklink.nemesis.actions import KillNode, StartNode
 
 pytestmark = pytest.mark.linux
 Steps = Generator[ScenarioStep, Any, None]

@@ -16,8 +16,8 @@ import pytest
 from tests.support.conformance.scenario import InjectActions, run_scenario
 from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
 from tests.support.paths import SCRIPT_PYTHONPATH
-from weaklink.harness.contracts.nemesis import PauseNode
 from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.nemesis.actions import PauseNode
 
 pytestmark = [
     pytest.mark.live,

@@ -13,7 +13,7 @@ from hypothesis import Phase, given, settings, strategies as st
 from tests.support.conformance.scenario import InjectActions, ScenarioStep, WaitFor
 from tests.support.live.scripted_programs import run_on_program
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import KillNode, PowerFailure
+from weaklink.nemesis.actions import KillNode, PowerFailure
 
 NODES = ("n1", "n2", "n3")
 # Each node holds a lock for life. A child in another session waits for the locks of the peers.

@@ -32,12 +32,12 @@ from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ss
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import PauseNode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.nemesis.actions import PauseNode
 
 pytestmark = [
     pytest.mark.live,

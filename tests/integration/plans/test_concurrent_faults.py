@@ -9,7 +9,6 @@ import pytest
 import yaml
 
 from tests.support.builders.quorum_store import STORE_SOURCE, make_quorum_store_plan
-from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.plan.schema import Plan
@@ -18,6 +17,7 @@ from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
+from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
 BASE_PLAN = {
     "name": "concurrent",

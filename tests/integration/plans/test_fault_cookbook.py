@@ -10,10 +10,10 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.paths import ROOT, TREES
-from weaklink.harness.contracts.nemesis import FAULT_ALIASES
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
-from weaklink.nemesis import REGISTRY
+from weaklink.nemesis.actions import FAULT_ALIASES
+from weaklink.nemesis.faults import REGISTRY
 
 PAGE_PATH = "docs/how-to/fault-cookbook.md"
 PAGE = (ROOT / PAGE_PATH).read_text(encoding="utf-8")

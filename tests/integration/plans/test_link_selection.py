@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
@@ -16,6 +15,7 @@ from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.nemesis.recorded.intervals import nemesis_events
 
 CHAIN = {"name": "craq", "managers": 1, "ensemble": 0}
 DRIVERS = ["sim", pytest.param("live", marks=[pytest.mark.live, pytest.mark.real])]

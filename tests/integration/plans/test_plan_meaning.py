@@ -15,16 +15,9 @@ from msgspec.structs import replace
 
 from tests.support.builders.programs import REGISTER_CLIENT
 from tests.support.seeds import Seeds
-from weaklink.harness.analysis.fault_intervals import (
-    FaultInterval,
-    find_fault_intervals,
-    unavailable_nodes,
-)
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError, PlanWarning
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.nemesis import ClusterView, Role
-from weaklink.harness.contracts.targets import parse_targets
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
@@ -36,7 +29,14 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.nemesis.network import PartitionOptions, partition_fault
+from weaklink.nemesis.actions import ClusterView, Role
+from weaklink.nemesis.faults.network import PartitionOptions, partition_fault
+from weaklink.nemesis.recorded.intervals import (
+    FaultInterval,
+    find_fault_intervals,
+    unavailable_nodes,
+)
+from weaklink.nemesis.targets import parse_targets
 
 pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("skip_plots")]
 

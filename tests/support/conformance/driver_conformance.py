@@ -29,7 +29,8 @@ from tests.support.conformance.scenario import (
 )
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
 from weaklink.harness.contracts.driver import Driver
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
     ActionResult,
@@ -52,7 +53,6 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     WipeNode,
 )
-from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
 
 DriverFactory = Callable[[], Driver]
 ScenarioCoroutine = Generator[Any, Any, Any]

@@ -35,10 +35,10 @@ from weaklink.harness.contracts.driver import (
     SystemSpec,
     WakeCommand,
 )
-from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
+from weaklink.nemesis.actions import Action, ActionResult, ClusterView
 
 
 class RunOp(Struct, frozen=True):

@@ -12,7 +12,8 @@ import msgspec
 from tests.support.fakes.generator_runner import run_generator
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
+from weaklink.nemesis.actions import (
     CLUSTER_OPERATIONS,
     DISK_CORRUPTED,
     DISK_FULL,
@@ -43,12 +44,11 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     WipeNode,
 )
-from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
-from weaklink.harness.injection.actions import NodeFaults, admin_op_result, skip_reason
-from weaklink.harness.injection.executor import NemesisExecutor
-from weaklink.harness.injection.quorum_guard import QuorumGuard
-from weaklink.nemesis import REGISTRY
-from weaklink.nemesis.package import NemesisPackage, build_package, compose_packages
+from weaklink.nemesis.faults import REGISTRY
+from weaklink.nemesis.runtime.actions import NodeFaults, admin_op_result, skip_reason
+from weaklink.nemesis.runtime.executor import NemesisExecutor
+from weaklink.nemesis.runtime.quorum_guard import QuorumGuard
+from weaklink.nemesis.schedule.package import NemesisPackage, build_package, compose_packages
 
 
 class FakeFaultCluster:

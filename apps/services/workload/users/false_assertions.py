@@ -15,8 +15,8 @@ from weaklink.apps.services.workload.users.assertions import is_instrumented
 from weaklink.apps.services.workload.users.http_tracking import RequestLog
 from weaklink.apps.services.workload.users.session import CallResult
 from weaklink.harness.client.request_outcome import RequestOutcome, is_served_status
-from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import INFO, OK
+from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 
 def relate_assertion_to_errors(

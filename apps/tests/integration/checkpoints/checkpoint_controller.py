@@ -18,10 +18,10 @@ from weaklink.apps.cluster.config import extend_config
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.nemesis.actions import CLIENTS
 
 
 class Controller:

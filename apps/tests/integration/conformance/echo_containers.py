@@ -35,8 +35,8 @@ from weaklink import plugin
 from weaklink.apps.compose.container_spec import ContainerProject, ContainerSpec, NetworkIdentity
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, FillDisk, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.nemesis.actions import CLIENTS, DropLinks, FillDisk, HealLinks, ShapeLinks
 
 PORT = 7000
 

@@ -24,7 +24,7 @@ from tests.support.conformance.driver_conformance import (
 )
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.apps.simulation.driver import ProcessSimDriver
-from weaklink.harness.contracts.nemesis import PROCESS_ACTIONS
+from weaklink.nemesis.actions import PROCESS_ACTIONS
 
 PROGRAM_OPTIONS = {
     "system": "apps.tests.integration.conformance.echo_program:EchoProgram",

@@ -24,7 +24,7 @@ from apps.tests.support.tcp.sequences import (
 )
 from apps.tests.support.tcp.simulated import observe_simulation
 from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
-from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
+from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 
 RECORDING = DATA / "tcp_observations.jsonl"  # One line for each seed.
 SEQUENCE_COUNT = 100

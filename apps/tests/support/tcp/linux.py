@@ -24,7 +24,7 @@ from apps.tests.support.tcp.sequences import (
 from tests.support.paths import ROOT
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
-from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
+from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 
 FIRST_PORT = 2000
 

@@ -10,7 +10,7 @@ from apps.tests.support.tcp import peer
 from apps.tests.support.tcp.sequences import MUTED_ROLES, NETWORK, ROLES, Observations, TcpSequence
 from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import DropLinks
+from weaklink.nemesis.actions import DropLinks
 
 
 def observe_simulation(sequence: TcpSequence, seed: int = 0) -> Observations:

@@ -9,8 +9,8 @@ import pytest
 from apps.tests.support.compose_files import require_compose
 from tests.unit.harness.plan.test_parser import SCALAR_SPELLINGS, read_plan_text
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.nemesis.actions import CORRUPT_FILE
 
 
 def test_container_is_rejected(tmp_path: Path) -> None:

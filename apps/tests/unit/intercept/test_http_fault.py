@@ -14,13 +14,13 @@ from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.harness.search.shrinker.simplification import generate_simpler_plans
+from weaklink.nemesis.actions import CLIENTS
 
 SCOPE = {"links": [["api", "store"]], "method": "POST", "path": "/items"}
 

@@ -21,7 +21,7 @@ from weaklink.apps.intercept.steps import (
     StepKind,
     StepReached,
 )
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 STATUS, RESET, DELAY, LOSE, FRAGMENT, HOLD = REPEATABLE_EFFECTS
 GET = b"GET /a?token=secret HTTP/1.1\r\nhOsT:  x \r\n\r\n"

@@ -29,7 +29,7 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepTargets
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 
 def exchange(step: Step, kind: StepKind = StepKind.WRITE) -> list[StepEvent]:

@@ -18,7 +18,6 @@ import numpy as np
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.state_machine import CompleteOp, NodeStateMachine
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
 from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, CaptureManifest
@@ -49,6 +48,7 @@ from weaklink.harness.store.recorded_steps import RecordedMessage, RecordedStep,
 from weaklink.harness.store.recording import MessageOutcome, StateRecord
 from weaklink.harness.store.recording_builder import RawRecording
 from weaklink.harness.store.recording_focus import RecordingFocus, TimeWindow, intersect_windows
+from weaklink.nemesis.actions import CLIENTS
 
 MAX_WINDOW_STEPS = 3_000
 MAX_REPLAYED_STEPS = 100_000  # For each process of a node.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.nemesis import DirectedLink
+from weaklink.nemesis.actions import DirectedLink
 
 MANIFEST_FILE = "manifest.json"  # Next to the capture files.
 

@@ -20,14 +20,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.nemesis import (
-    CorruptFile,
-    FailDiskCalls,
-    FillDisk,
-    Nemesis,
-    PowerFailure,
-    SlowDisk,
-)
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import file_damage, fuse, io_errors, seccomp
@@ -42,6 +34,14 @@ from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions
 from weaklink.harness.drivers.live.shared_int_array import read_slots
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import (
+    CorruptFile,
+    FailDiskCalls,
+    FillDisk,
+    Nemesis,
+    PowerFailure,
+    SlowDisk,
+)
 
 BACKEND_MODULES: dict[str, ModuleType] = {  # In order of preference.
     DiskBackend.FUSE: fuse,

@@ -23,13 +23,7 @@ from contextlib import suppress
 from typing import Any
 
 from weaklink.harness.drivers.live.disks import seccomp
-from weaklink.harness.injection.file_operations import (
-    CREATES,
-    DELETES,
-    RENAMES,
-    SYNCS,
-    FileOperation,
-)
+from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RENAMES, SYNCS, FileOperation
 
 CHANNEL_VARIABLE = "WEAKLINK_FILE_CHANNEL"  # The descriptor of the tracker's end.
 RECORD = "record"

@@ -9,7 +9,6 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
 from weaklink.harness.drivers.live.hosts import unshare
@@ -23,6 +22,7 @@ from weaklink.harness.drivers.live.port_reservation import (
     read_listening_ports,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 
 
 class NamespaceNetwork(ExternalNetwork):

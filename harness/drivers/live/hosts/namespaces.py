@@ -27,7 +27,7 @@ from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
+from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 
 CONTROLLER_HOST_NUMBER = 254  # The last octet of the controller's addresses.
 # The controller reaches nodes at these addresses without being affected by faults.

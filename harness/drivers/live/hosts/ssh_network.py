@@ -9,10 +9,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import RemoteHost, get_public_address
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 
 
 class SshNetwork(ExternalNetwork):

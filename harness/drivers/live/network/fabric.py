@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol, runtime_checkable
 
-from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import DropLinks, ShapeLinks
 
 
 class NetworkFabric:

@@ -24,9 +24,9 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import DirectedLink, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live.network.packet_schedule import PacketSchedule
-from weaklink.harness.injection.link_rules import LinkFaults
+from weaklink.nemesis.actions import DirectedLink, HealLinks, ShapeLinks
+from weaklink.nemesis.runtime.link_rules import LinkFaults
 
 NETLINK_NETFILTER = 12
 SOL_NETLINK = 270

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NFQUEUE_HINT
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.capability_probe import IPTABLES_MANGLE, NFQUEUE_PROBE_RULE
 from weaklink.harness.drivers.live.hosts.host import (
@@ -32,6 +31,7 @@ from weaklink.harness.drivers.live.network import nfqueue_main
 from weaklink.harness.drivers.live.network.nfqueue_main import QueueRequest, QueueResponse
 from weaklink.harness.drivers.live.network.tc_nft_commands import PacketMatch
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS, DirectedLink, HealLinks, ShapeLinks
 
 RESPONSE_TIMEOUT_S = 30.0  # The first response includes the start of the process.
 

@@ -20,13 +20,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NETEM_HINT, REMOTE_ROOT_HINT
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    DUPLICATE,
-    DirectedLink,
-    DropLinks,
-    ShapeLinks,
-)
 from weaklink.harness.drivers.live.hosts.capability_probe import NETEM_SCRIPT
 from weaklink.harness.drivers.live.hosts.host import (
     Host,
@@ -43,6 +36,7 @@ from weaklink.harness.drivers.live.network.nfqueue_shaper import (
     nfqueue_unavailable_reason,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS, DUPLICATE, DirectedLink, DropLinks, ShapeLinks
 
 DEFAULT_BASE_PORT = 7100  # State machine nodes use two consecutive ports each.
 

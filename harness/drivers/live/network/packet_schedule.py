@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Callable
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.injection.link_rules import LinkRules, apply_link_faults
+from weaklink.nemesis.runtime.link_rules import LinkRules, apply_link_faults
 
 
 class PacketSchedule:

@@ -17,13 +17,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.nemesis import (
-    CLIENTS,
-    DirectedLink,
-    DropLinks,
-    HealLinks,
-    ShapeLinks,
-)
 from weaklink.harness.drivers.live import control_channel, host_files
 from weaklink.harness.drivers.live.hosts.host import (
     ControlPipe,
@@ -36,6 +29,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, StateMachineRouting
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, HealLinks, ShapeLinks
 
 
 class ProxyHandle:

@@ -22,7 +22,6 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.nemesis import CLIENTS, HealLinks
 from weaklink.harness.drivers.live import child_runtime, control_channel
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
 from weaklink.harness.drivers.live.network.connections import (
@@ -38,8 +37,9 @@ from weaklink.harness.drivers.live.network.connections import (
 )
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.bandwidth import BandwidthScheduler
-from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults
+from weaklink.nemesis.actions import CLIENTS, HealLinks
+from weaklink.nemesis.runtime.bandwidth import BandwidthScheduler
+from weaklink.nemesis.runtime.link_rules import LinkFaults, LinkRules, apply_link_faults
 
 BASE_OPEN_FILES = 16
 OPEN_FILES_PER_LINK = 3  # A link has a listener and two connections.

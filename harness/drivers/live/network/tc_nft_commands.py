@@ -21,8 +21,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.nemesis import ShapeLinks
-from weaklink.harness.injection.link_rules import MAX_REORDER_DELAY
+from weaklink.nemesis.actions import ShapeLinks
+from weaklink.nemesis.runtime.link_rules import MAX_REORDER_DELAY
 
 NETEM_QUEUE_LIMIT = 1_000_000  # Packets in flight. Any more would be dropped.
 NETEM_RATE = "100gbit"  # Setting a rate keeps packets in order despite jitter.

@@ -11,11 +11,11 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from random import Random
 from typing import NamedTuple, Protocol
 
-from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 from weaklink.harness.drivers.live.port_reservation import PortPlaceholder
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import DirectedLink
 
 LISTEN_BACKLOG = 128
 CHUNK_BYTES = 1 << 16

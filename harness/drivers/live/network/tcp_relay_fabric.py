@@ -29,7 +29,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_HINT
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.tcp_info import read_tcp_activity
@@ -40,7 +39,8 @@ from weaklink.harness.drivers.live.network.tcp_relay import (
     TcpRelay,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.tcp_settings import (
+from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, ShapeLinks
+from weaklink.nemesis.runtime.tcp_settings import (
     FIRST_TIMEOUT,
     MIN_RETRANSMIT_DELAY,
     get_orphan_timeout,

@@ -11,10 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.recovery_times import RecoveryTimes, measure_recovery_times
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 END = 120
 OPERATIONS = {

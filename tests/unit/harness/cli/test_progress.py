@@ -15,9 +15,9 @@ from weaklink.harness.cli.progress import (
     show_run_progress,
 )
 from weaklink.harness.contracts.driver import DriverStatus
-from weaklink.harness.contracts.nemesis import ClusterView
 from weaklink.harness.history.op import UNSET, Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.nemesis.actions import ClusterView
 
 STATUS = DriverStatus(2_500_000_000, ClusterView((), (), frozenset(), frozenset(), {}))
 

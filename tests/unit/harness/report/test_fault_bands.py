@@ -7,7 +7,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, fault_op
-from weaklink.harness.analysis.fault_intervals import find_epoch_intervals, format_fault_context
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
@@ -17,6 +16,7 @@ from weaklink.harness.report.plots.panels import (
     merge_bands,
     pack_into_rows,
 )
+from weaklink.nemesis.recorded.intervals import find_epoch_intervals, format_fault_context
 
 
 def fault_value(fault: str, state: str, **fields: Any) -> dict[str, Any]:

@@ -13,7 +13,6 @@ from tests.support.figure_geometry import find_layout_flaws, record_figures
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.lost_writes import LostWritesChecker
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.state_machine import make_node_state
@@ -28,6 +27,7 @@ from weaklink.harness.report.plots.replicas import (
 )
 from weaklink.harness.report.warnings import RenderErrorLog
 from weaklink.harness.store.run_directory import find_first_plot
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 LOSS_FIRST: list[Checker] = [LostWritesChecker(), ConvergenceChecker()]
 

@@ -15,7 +15,6 @@ from tests.support.builders.anomalies import (
 )
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
-from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
@@ -30,6 +29,7 @@ from weaklink.harness.report.html.run_page import link_shrunk_run
 from weaklink.harness.store.message_log import MessageLogWriter
 from weaklink.harness.store.recording import MessageOutcome
 from weaklink.harness.store.recording_builder import MAX_RECORDING_BYTES
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 
 def make_stale_read() -> History:

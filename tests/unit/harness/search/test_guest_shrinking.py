@@ -15,7 +15,6 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.targets import list_names
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.shrink import _GuestTrialRunner
@@ -23,6 +22,7 @@ from weaklink.harness.search.shrinker import shrink_run
 from weaklink.harness.search.shrinker.explicit_faults import get_targets
 from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
 from weaklink.harness.search.shrinker.plan_times import get_fault_end, get_fault_start
+from weaklink.nemesis.targets import list_names
 
 RACE_TIME = 6 * SECOND
 STALL = {"fault": "stall", "targets": {"together": ["n1", "n2", "n3"]}, "at": 0, "duration": "8s"}

@@ -10,16 +10,6 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.nemesis import (
-    ActionResult,
-    ClusterView,
-    DropLinks,
-    KillNode,
-    ResumeNode,
-    Role,
-    StartNode,
-)
-from weaklink.harness.contracts.targets import TargetNames, parse_name
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import fail, invoke, ok
 from weaklink.harness.shell import fault_commands
@@ -43,6 +33,16 @@ from weaklink.harness.shell.session_log import (
     format_node_table,
     suggest_leader,
 )
+from weaklink.nemesis.actions import (
+    ActionResult,
+    ClusterView,
+    DropLinks,
+    KillNode,
+    ResumeNode,
+    Role,
+    StartNode,
+)
+from weaklink.nemesis.targets import TargetNames, parse_name
 
 NODES = ("n1", "n2", "n3")
 TARGETS = ("leader", "follower", "majority")

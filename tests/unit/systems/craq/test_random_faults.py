@@ -22,7 +22,11 @@ from weaklink import CasRegisterModel, check
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
-from weaklink.harness.contracts.nemesis import (
+from weaklink.harness.contracts.workload import CORRECT
+from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.harness.runner.building.components import build_system
+from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
     ClusterView,
@@ -32,10 +36,6 @@ from weaklink.harness.contracts.nemesis import (
     RunAdminOp,
     ShapeLinks,
 )
-from weaklink.harness.contracts.workload import CORRECT
-from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, invoke
-from weaklink.harness.runner.building.components import build_system
 from weaklink.systems.craq.cluster_config import NUM_SLOTS
 
 ROLES = ("head", "middle", "tail", "manager")

@@ -14,12 +14,12 @@ from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import REMOVE_NODE, TRANSFER
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.components import build_system
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.nemesis.actions import REMOVE_NODE, TRANSFER
 from weaklink.systems.databases.database_options import MongoOptions
 from weaklink.systems.databases.mongodb import MongoSystem
 

@@ -58,7 +58,7 @@ def test_run_covers_every_operation_and_reads_from_every_node() -> None:
 
 @pytest.mark.slow
 def test_cluster_is_available_with_two_of_five_nodes_down() -> None:
-    from weaklink.harness.contracts.nemesis import KillNode
+    from weaklink.nemesis.actions import KillNode
 
     run = run_stress_test(
         "raft",

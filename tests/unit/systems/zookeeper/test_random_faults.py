@@ -20,11 +20,11 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.nemesis import Action, ClusterView, DropLinks
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, WATCH, Op, invoke
 from weaklink.harness.runner.building.components import build_system
+from weaklink.nemesis.actions import Action, ClusterView, DropLinks
 
 CLUSTER_SIZES = (3, 3, 5, 4, 2, 1)
 

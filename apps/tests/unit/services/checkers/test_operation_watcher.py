@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
-from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, invoke, ok
+from weaklink.nemesis.recorded.windows import FaultWindows
 
 LAST_RESTART = 8 * SECOND
 

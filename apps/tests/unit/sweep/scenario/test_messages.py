@@ -8,7 +8,7 @@ from apps.tests.support.fakes.intercepted_connection import FakeConnection
 from weaklink.apps.intercept.steps import RequestRule, Step, StepEffect, StepEvent, StepKind
 from weaklink.apps.sweep.scenario.messages import count_messages, find_outgoing_messages
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.nemesis.actions import CLIENTS
 
 
 def make_event(

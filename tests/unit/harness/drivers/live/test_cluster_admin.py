@@ -15,9 +15,9 @@ from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
     ExternalSystem,
 )
-from weaklink.harness.contracts.nemesis import MAINTENANCE, REMOVE_NODE, ClusterView
 from weaklink.harness.drivers.live import cluster_admin
 from weaklink.harness.history.op import invoke
+from weaklink.nemesis.actions import MAINTENANCE, REMOVE_NODE, ClusterView
 from weaklink.systems.databases.rabbitmq import RabbitMQSystem
 
 

@@ -8,10 +8,10 @@ from unittest.mock import Mock
 import pytest
 
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.nemesis.actions import CLIENTS
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.base.durations import MS, SECOND, US
-from weaklink.harness.contracts.nemesis import ShapeLinks
 from weaklink.harness.drivers.live.network.packet_schedule import PacketSchedule
-from weaklink.harness.injection.link_rules import LinkFaults
+from weaklink.nemesis.actions import ShapeLinks
+from weaklink.nemesis.runtime.link_rules import LinkFaults
 
 LINKS = (("n1", "n2"),)
 

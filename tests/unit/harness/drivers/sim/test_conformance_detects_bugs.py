@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from tests.support.conformance import driver_conformance as conformance
 from tests.support.conformance.driver_conformance import ConformanceCheck, run_conformance_checks
-from weaklink.harness.contracts.nemesis import ActionResult
 from weaklink.harness.drivers.sim.cluster import (
     SimClient,
     SimDisk,
@@ -21,6 +20,7 @@ from weaklink.harness.drivers.sim.cluster import (
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.nemesis.actions import ActionResult
 
 _original_apply_fault = SimNetwork.add
 _original_heal = SimNetwork.heal

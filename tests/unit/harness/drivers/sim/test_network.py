@@ -6,8 +6,8 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, ShapeLinks
 from weaklink.harness.drivers.sim.cluster import SimClient, SimLink, SimNetwork, SimNode
+from weaklink.nemesis.actions import CLIENTS, DropLinks, ShapeLinks
 
 
 def make_network(seed: int = 1) -> SimNetwork:

@@ -7,10 +7,10 @@ from typing import Any
 
 from tests.support.conformance.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.nemesis import KillNode, PauseNode, ResumeNode, StartNode
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import INFO
+from weaklink.nemesis.actions import KillNode, PauseNode, ResumeNode, StartNode
 
 FIXED_LATENCY = {"latency": "1ms", "jitter": 0, "fsync": 0}
 FIVE_MS_PER_REQUEST = ServiceTimes({"echorequest": 5 * MS})

@@ -22,7 +22,6 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.cli.commands.run import run_plans
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import DropLinks, HealLinks
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim.driver import SimDriver
@@ -31,7 +30,8 @@ from weaklink.harness.runner.building import build, components, validation
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.nemesis import REGISTRY as FAULTS
+from weaklink.nemesis.actions import DropLinks, HealLinks
+from weaklink.nemesis.faults import REGISTRY as FAULTS
 from weaklink.systems.toy import ToySystem
 
 
@@ -343,7 +343,7 @@ def build_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return wraps(fn)(lambda *args: (log.append(label), fn(*args))[1])
 
     monkeypatch.setattr(
-        "weaklink.nemesis.process.pause_fault", record_calls("fault", FAULTS["pause"])
+        "weaklink.nemesis.faults.process.pause_fault", record_calls("fault", FAULTS["pause"])
     )
     monkeypatch.setattr(
         validation, "check_fault", record_calls("validated", validation.check_fault)

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.targets import dump_targets, parse_targets
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
+from weaklink.nemesis.targets import dump_targets, parse_targets
 
 WORKER = {"command": ["python3", "worker.py", "{queue}"], "replicas": 2}
 

@@ -13,7 +13,6 @@ from weaklink.harness.base.plugins import import_object
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.antithesis_assertions import AssertionReport, parse_assertion_line
 from weaklink.harness.plan.schema import LogRules, dump_plan
@@ -27,6 +26,7 @@ from weaklink.harness.runner.monitoring.log_monitor import (
 )
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.nemesis.actions import Role
 from weaklink.systems import EXTERNAL_SYSTEMS
 
 

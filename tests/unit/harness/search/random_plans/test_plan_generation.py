@@ -11,10 +11,8 @@ from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
-from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.fault_limits import may_destroy_data
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
@@ -22,6 +20,8 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans
 from weaklink.harness.search.random_plans.cluster_config import ensure_lock_contention
+from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.validation.limits import may_destroy_data
 
 
 def base_plans(pattern: str) -> list[Plan]:

@@ -25,8 +25,8 @@ from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionError
-from weaklink.harness.contracts.nemesis import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, invoke
+from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 URLS = ServiceUrls("api1", "http://api", {"api1": "http://api"}, {"api": ["api1"]})
 MODULE = """\

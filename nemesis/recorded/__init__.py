@@ -1,0 +1,1 @@
+"""Read from a history which faults were active, when, and on which nodes."""

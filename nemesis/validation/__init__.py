@@ -1,0 +1,1 @@
+"""Compare the faults of a plan with what its system has and tolerates."""

@@ -1,0 +1,62 @@
+"""Each kind of fault disturbs the system for a known period."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.builders.histories import build_history
+from weaklink.harness.analysis.operation_counts import count_operations
+from weaklink.harness.base.durations import MS
+from weaklink.nemesis.actions import FAULT_KINDS, FaultKind
+from weaklink.nemesis.recorded.intervals import find_disturbed_periods, find_fault_intervals
+
+LAST_READ = [(90, 0, "invoke", "read", None), (99, 0, "ok", "read", 1)]
+
+
+def nemesis_op(at: int, f: str, state: str, **request: Any) -> list[Any]:
+    """Return the rows of a nemesis operation that takes 10 ms."""
+    return [(at, "nemesis", "info", f, request), (at + 10, "nemesis", "info", f, {"state": state})]
+
+
+def sample_disturbed_times(*rows: list[Any]) -> list[int]:
+    periods = find_disturbed_periods(build_history(*rows, LAST_READ))
+    return [at for at in range(5, 60, 10) if any(start <= at * MS <= end for start, end in periods)]
+
+
+@pytest.mark.parametrize("kind", FAULT_KINDS, ids=lambda kind: kind.name)
+def test_fault_disturbs_while_it_is_applied_and_healed(kind: FaultKind) -> None:
+    times = sample_disturbed_times(
+        nemesis_op(10, kind.start_ops[0], "installed"), nemesis_op(30, kind.end_ops[0], "healed")
+    )
+    assert times == ([15, 35] if kind.name in ("upgrade", "restore") else [15, 25, 35])
+
+
+@pytest.mark.parametrize(
+    ("start", "end"), [("upgrade", "roll-back"), ("shrink", "grow"), ("start-fault", "stop-fault")]
+)
+def test_fault_without_a_heal_ends_when_it_is_applied(start: str, end: str) -> None:
+    rows = nemesis_op(10, start, "installed"), nemesis_op(30, end, "skipped")
+    assert sample_disturbed_times(*rows) == [15]
+    history = build_history(*rows, LAST_READ)
+    (fault,) = find_fault_intervals(history)
+    assert fault.ended and fault.end == 20 * MS
+    assert count_operations(history, [fault])["read"].ok_during_faults == 1
+
+
+def test_pause_ends_when_nothing_is_left_to_resume() -> None:
+    pause = nemesis_op(10, "pause", "installed")
+    assert sample_disturbed_times(pause, nemesis_op(30, "resume", "skipped")) == [15, 25, 35]
+    assert sample_disturbed_times(pause) == [15, 25, 35, 45, 55]
+
+
+def test_step_fault_disturbs_only_once_its_step_is_reached() -> None:
+    assert sample_disturbed_times(nemesis_op(30, "stop-step", "skipped")) == []
+    start = nemesis_op(20, "start-step", "installed", trigger_time=10 * MS)
+    assert sample_disturbed_times(start, nemesis_op(30, "stop-step", "healed")) == [15, 25, 35]
+
+
+def test_failed_upgrade_disturbs_but_skipped_kill_does_not() -> None:
+    rows = nemesis_op(10, "upgrade", "skipped"), nemesis_op(30, "kill", "skipped")
+    assert sample_disturbed_times(*rows) == [15]
