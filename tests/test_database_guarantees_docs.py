@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
+from docs.site.shared_rows import link_repeated_rows
 from tests.support.database_guarantees import (
     DATABASES,
     get_declaration,
@@ -96,12 +97,12 @@ def format_versions(feature: Feature) -> str:
 def format_spellings(declared: SystemCapabilities) -> Iterator[str]:
     assert isinstance(declared, ExternalCapabilities)
     if groups := group_by_step(declared.features):
-        yield "| Step | Spelling | Requests | Versions |"
+        yield "| Spelling | Step | Requests | Versions |"
         yield "|---|---|---|---|"
     for step, (default, *others) in groups.items():
-        yield f"| {step} | `{default.name}` (default) | {default.description} | |"
+        yield f"| `{default.name}` (default) | {step} | {default.description} | |"
         for other in others:
-            yield f"| | `{other.name}` | {other.description} | {format_versions(other)} |"
+            yield f"| `{other.name}` | {step} | {other.description} | {format_versions(other)} |"
 
 
 def format_tasks(declared: SystemCapabilities) -> Iterator[str]:
@@ -132,9 +133,11 @@ def test_page_matches_the_declarations(request: pytest.FixtureRequest) -> None:
     sections: dict[str, list[str]] = {}
     for database in DATABASES:
         sections.setdefault(format_tables(database), []).append(database)
-    expected = PAGE.read_text().split(MARKER)[0] + MARKER
-    for tables, databases in sections.items():
-        expected += f"\n## {' and '.join(databases)}\n\n{tables}\n"
+    generated = "\n\n".join(
+        f"## {' and '.join(databases)}\n\n{tables}" for tables, databases in sections.items()
+    )
+    introduction = PAGE.read_text().split(MARKER)[0]
+    expected = f"{introduction}{MARKER}\n{link_repeated_rows(generated)}\n"
     if request.config.getoption("--rewrite"):
         PAGE.write_text(expected)
     assert PAGE.read_text() == expected

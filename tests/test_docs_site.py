@@ -13,6 +13,7 @@ import weaklink
 from docs.site import api_reference, cli_reference, pages, plan_reference, write_references
 from docs.site.additions import format_additions
 from docs.site.markdown import format_table
+from docs.site.shared_rows import link_repeated_rows, move_common_rows
 from tests.support.paths import ROOT
 from weaklink import systems, workloads
 from weaklink.harness.base.options import Duration, compile_shape
@@ -139,6 +140,39 @@ def test_additions_are_the_new_sections_and_rows() -> None:
         "## A\n\n### Keys\n\n| Key |\n|---|\n| [x](base.md#same) or [y](#new) |\n\n"
         "## B\n\n### New\n\nmore"
     )
+
+
+KEYS = "| Key | Text |\n|---|---|"
+LONG_TEXT = " ".join(["word"] * 20)
+
+
+def test_rows_of_all_sections_move_to_their_chapter() -> None:
+    page = f"\n## As\n\n### A\n\n{KEYS}\n| x | 1 |\n| y | 1 |\n\n### B\n\n{KEYS}\n| x | 1 |\n\n## C"
+    assert move_common_rows(page, "As") == (
+        f"\n## As\n\nAll as have these keys:\n\n{KEYS}\n| x | 1 |\n\n"
+        f"### A\n\n{KEYS}\n| y | 1 |\n\n### B\n\nIt has no keys of its own.\n\n## C"
+    )
+
+
+def test_repeated_rows_become_a_link_to_their_first_section() -> None:
+    first = f"## `a`, `b`\n\n{KEYS}\n| x | {LONG_TEXT} |\n| y | 1 |"
+    second = f"## C\n\n{KEYS}\n| x | {LONG_TEXT} |\n| y | 2 |"
+    shortened = f"## C\n\n{KEYS}\n| y | 2 |\n\nKeys shared with [`a`, `b`](%s#a-b): x."
+    assert link_repeated_rows(f"{first}\n\n{second}") == f"{first}\n\n{shortened % ''}"
+    assert link_repeated_rows(second, first, "base.md") == shortened % "base.md"
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("| x | short |", "| x | short |"),
+        (f"| x | {LONG_TEXT} 1 |", f"| x | {LONG_TEXT} 2 |"),
+    ],
+    ids=["short", "different"],
+)
+def test_short_or_different_rows_stay(first: str, second: str) -> None:
+    page = f"## A\n\n{KEYS}\n{first}\n\n## B\n\n{KEYS}\n{second}"
+    assert link_repeated_rows(page) == page
 
 
 def test_api_page_keeps_its_introduction() -> None:

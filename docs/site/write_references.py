@@ -14,9 +14,11 @@ from pathlib import Path
 from docs.site.additions import format_additions
 from docs.site.cli_reference import format_cli_reference
 from docs.site.plan_reference import format_plan_reference
+from docs.site.shared_rows import link_repeated_rows, move_common_rows
 
 ROOT = Path(__file__).parents[2]
 MARKER = "<!-- `make reference` generates the rest of this page from the code. -->"
+_CHAPTERS_WITH_COMMON_ROWS = {"plan-keys.md": ("Systems", "Workloads", "Faults")}
 # Modules read the registrations when they are imported, so this needs a new interpreter.
 _PRINT_HARNESS_REFERENCES = """
 import json
@@ -33,15 +35,19 @@ def generate_references() -> dict[str, str]:
 
 
 def render_pages() -> dict[Path, str]:
-    """Return each page's handwritten introduction, followed by its newly generated contents."""
+    """Return each page's introduction, followed by its newly generated contents."""
     output = subprocess.check_output([sys.executable, "-c", _PRINT_HARNESS_REFERENCES], cwd=ROOT)
     harness_references = json.loads(output)
     contents = {}
     for name, complete in generate_references().items():
         page = f"docs/reference/{name}"
-        contents[ROOT / page] = harness_references[name]
-        if additions := format_additions(complete, harness_references[name], f"../../../{page}"):
-            contents[ROOT / "apps" / page] = additions
+        base, base_link = harness_references[name], f"../../../{page}"
+        additions = format_additions(complete, base, base_link)
+        for chapter in _CHAPTERS_WITH_COMMON_ROWS.get(name, ()):
+            base = move_common_rows(base, chapter)
+        contents[ROOT / page] = link_repeated_rows(base)
+        if additions:
+            contents[ROOT / "apps" / page] = link_repeated_rows(additions, base, base_link)
     return {
         path: f"{_read_introduction(path)}{MARKER}\n\n{text}\n" for path, text in contents.items()
     }
