@@ -92,6 +92,8 @@ class Workload(Struct, frozen=True):
         replaces_keys: Whether new keys take the place of the first `keys` during a run.
         service_sequence: The steps with which the service check shows that the system works.
             Without them, each operation only has to succeed again after the faults.
+        checkpoint_reads: Returns a generator of the reads that follow each episode, which look at
+            earlier writes through each node before later faults can repair them.
         value_size: The bytes that clients add to each value of a `write` or `cas`; see
             `harness.client.padding`.
     """
@@ -119,6 +121,7 @@ class Workload(Struct, frozen=True):
     replaces_keys: bool = False
     service_sequence: ServiceSequence | None = None
     value_size: int = 0
+    checkpoint_reads: Callable[[], Any] | None = None  # harness.generator.GeneratorLike
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """Return the variant of this workload to run on a particular system.

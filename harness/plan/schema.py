@@ -47,6 +47,7 @@ from weaklink.harness.plan.yaml_source import FieldOverride, PlanNode
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
 NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses directly.
+STANDARD_TEST = "standard"  # The entry of `nemesis` that stands for the standard episodes.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
 
@@ -91,6 +92,11 @@ class ComponentSpec(Struct, frozen=True):
 
     name: str
     options: Mapping[str, Any] = {}
+
+
+def is_episodic(fault: ComponentSpec) -> bool:
+    """Return whether an entry of `nemesis` is the standard test, or a part of an episode."""
+    return fault.name == STANDARD_TEST or "episode" in fault.options
 
 
 def _parse_component(
@@ -635,6 +641,11 @@ class Plan(PlanDocument):
         if self.rate is None:
             return workload_rate or DEFAULT_RATE
         return self.rate
+
+    @property
+    def has_episodes(self) -> bool:
+        """Whether the faults form episodes, which the system's service paces instead of timers."""
+        return any(map(is_episodic, self.nemesis))
 
     @property
     def expects_violation(self) -> bool:

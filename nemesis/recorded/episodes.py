@@ -1,0 +1,134 @@
+"""What a history records about its episodes, and the episode that a moment belongs to."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import TypeVar
+
+from msgspec import Struct, ValidationError, convert
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
+
+# The `f` of the observations whose values are the structs below.
+EPISODE_START_F = "episode"
+EPISODE_END_F = "episode-end"
+EPISODE_OMITTED_F = "episode-omitted"
+
+_RecordT = TypeVar("_RecordT", bound=Struct)
+
+
+class EpisodeStart(Struct, frozen=True):
+    """The beginning of an episode, on a healthy cluster.
+
+    Attributes:
+        name: The episode's name in the plan.
+        target: The node, role or count that it visits, such as "leader".
+        number: Its position in the run, from 1. It exceeds `total` if the episodes repeat.
+        total: How many episodes the plan has, counting each visit.
+    """
+
+    name: str
+    target: str
+    number: int
+    total: int
+
+
+class FailoverOutcome(StrEnum):
+    """Whether the other nodes served updates while an episode's faults took some nodes out."""
+
+    SERVED = "served"
+    UNSERVED = "unserved"
+    NOT_EXPECTED = "not-expected"  # No node was out, too few were left, or there is no failover.
+
+
+class ReplicaOutcome(StrEnum):
+    """The result of comparing the replicas after an episode."""
+
+    EQUAL = "equal"
+    DIFFERENT = "different"
+    BEHIND = "behind"  # One was still catching up when the wait ended.
+    NOT_COMPARED = "not-compared"
+
+
+class EpisodeEnd(Struct, frozen=True, kw_only=True):
+    """How an episode went. Times are in nanoseconds.
+
+    Attributes:
+        nodes: The nodes that its first fault hit.
+        skipped_faults: The packages that could not be applied.
+        failover: What the other nodes did during the faults.
+        healed_at: When its last fault had been healed.
+        recovery_time: For how long after that the service check failed, or None if it never passed.
+        replicas: Whether the replicas agreed afterward.
+    """
+
+    nodes: tuple[NodeId, ...]
+    skipped_faults: tuple[str, ...]
+    failover: FailoverOutcome
+    healed_at: Nanos
+    recovery_time: Nanos | None
+    replicas: ReplicaOutcome
+
+
+class OmittedEpisode(Struct, frozen=True):
+    """An episode of the standard test that a run lacks.
+
+    Attributes:
+        name: The episode's name.
+        reason: Why it is omitted, in complete sentences.
+        is_gap: Whether the system should tolerate it, but this machine cannot inject it.
+    """
+
+    name: str
+    reason: str
+    is_gap: bool = False
+
+
+class RecordedEpisode(Struct, frozen=True):
+    """An episode of a history, from `start` to `end`. It has no `outcome` if the run ended first."""
+
+    header: EpisodeStart
+    outcome: EpisodeEnd | None
+    start: Nanos
+    end: Nanos
+
+    @property
+    def label(self) -> str:
+        """The episode's name with its target, such as "isolate leader (n2)"."""
+        label = f"{self.header.name} {self.header.target}"
+        if self.outcome and len(self.outcome.nodes) == 1:
+            if self.outcome.nodes[0] != self.header.target:
+                label += f" ({self.outcome.nodes[0]})"
+        return label
+
+
+def find_episodes(history: History) -> list[RecordedEpisode]:
+    """Return the episodes of a history in order."""
+    ends = _read_records(history, EPISODE_END_F, EpisodeEnd)
+    episodes = []
+    for position, (start, header) in enumerate(
+        _read_records(history, EPISODE_START_F, EpisodeStart)
+    ):
+        end, outcome = ends[position] if position < len(ends) else (history.end_time, None)
+        episodes.append(RecordedEpisode(header, outcome, start, end))
+    return episodes
+
+
+def find_episode_at(episodes: Sequence[RecordedEpisode], time: Nanos) -> RecordedEpisode | None:
+    """Return the episode that was in progress at `time`, if any."""
+    return next((episode for episode in episodes if episode.start <= time <= episode.end), None)
+
+
+def find_omitted_episodes(history: History) -> list[OmittedEpisode]:
+    """Return the episodes of the standard test that the run of a history left out."""
+    return [record for _, record in _read_records(history, EPISODE_OMITTED_F, OmittedEpisode)]
+
+
+def _read_records(history: History, f: str, struct: type[_RecordT]) -> list[tuple[Nanos, _RecordT]]:
+    try:
+        return [(event.time, convert(event.value, struct)) for event in history.observations(f)]
+    except ValidationError:
+        return []  # Another tool's history may use the same name.
