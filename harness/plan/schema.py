@@ -72,6 +72,8 @@ _YAML_STR_TAG = "tag:yaml.org,2002:str"
 _YAML_MAP_TAG = "tag:yaml.org,2002:map"
 # The keys that a saved plan has only if they are in use.
 _OMITTED_IF_EMPTY = (
+    "excluded_episodes",
+    "unavailable_episodes",
     "burst_on_role_change",
     "pinned_clients",
     "route",
@@ -415,9 +417,13 @@ class PlanDocument(Options, kw_only=False):
         seed: The seed of the first run.
         driver: Whether to simulate the system, to run real processes, or to run them in a
             deterministic guest. A database with a `version` runs live by default.
-        nemesis: The faults to inject.
+        nemesis: The faults to inject, or `standard` for the standard test.
+        excluded_episodes: The episodes that `standard` leaves out, each with the reason.
+        unavailable_episodes: Those that the machine could not run, each with the reason. Weaklink
+            writes this key into a saved plan, and each entry is a gap.
         nemesis_interval: The mean time between faults that do not set a schedule.
-        time_limit: How long the workload runs.
+        time_limit: How long the workload runs. Episodes all run once, and then repeat until this
+            time has passed.
         wait_until_ready: Whether the workload and the faults start only once the system serves,
             and each client is connected to its own node. In a `matrix`, the default is true.
         concurrency: The number of clients, or a number per node such as `2n`.
@@ -457,6 +463,8 @@ class PlanDocument(Options, kw_only=False):
     seed: _NonNegative = 0
     driver: DriverMode = DriverMode.SIM
     nemesis: OneOrMany[_FaultSpec] = ()
+    excluded_episodes: Mapping[str, str] = {}
+    unavailable_episodes: Mapping[str, str] = {}
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
     wait_until_ready: bool = False

@@ -15,7 +15,6 @@ from weaklink.harness.history.node_state import NodeId
 # The `f` of the observations whose values are the structs below.
 EPISODE_START_F = "episode"
 EPISODE_END_F = "episode-end"
-EPISODE_OMITTED_F = "episode-omitted"
 
 _RecordT = TypeVar("_RecordT", bound=Struct)
 
@@ -73,22 +72,8 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
     replicas: ReplicaOutcome
 
 
-class OmittedEpisode(Struct, frozen=True):
-    """An episode of the standard test that a run lacks.
-
-    Attributes:
-        name: The episode's name.
-        reason: Why it is omitted, in complete sentences.
-        is_gap: Whether the system should tolerate it, but this machine cannot inject it.
-    """
-
-    name: str
-    reason: str
-    is_gap: bool = False
-
-
 class RecordedEpisode(Struct, frozen=True):
-    """An episode of a history, from `start` to `end`. It has no `outcome` if the run ended first."""
+    """An episode of a history. It has no `outcome` if the run ended during it."""
 
     header: EpisodeStart
     outcome: EpisodeEnd | None
@@ -120,11 +105,6 @@ def find_episodes(history: History) -> list[RecordedEpisode]:
 def find_episode_at(episodes: Sequence[RecordedEpisode], time: Nanos) -> RecordedEpisode | None:
     """Return the episode that was in progress at `time`, if any."""
     return next((episode for episode in episodes if episode.start <= time <= episode.end), None)
-
-
-def find_omitted_episodes(history: History) -> list[OmittedEpisode]:
-    """Return the episodes of the standard test that the run of a history left out."""
-    return [record for _, record in _read_records(history, EPISODE_OMITTED_F, OmittedEpisode)]
 
 
 def _read_records(history: History, f: str, struct: type[_RecordT]) -> list[tuple[Nanos, _RecordT]]:
