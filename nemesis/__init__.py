@@ -2,6 +2,7 @@
 
 The low layer is what drivers, checkers and reports use:
 
+- `catalog` says what each fault does.
 - `actions` and `targets` are the vocabulary that faults and drivers share.
 - `runtime` applies actions, for every driver.
 - `recorded` reads the faults of a history.

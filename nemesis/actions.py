@@ -8,9 +8,7 @@ it carries evidence that the fault took effect.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
-from functools import lru_cache
 from random import Random
 from typing import Any, Protocol, get_args
 
@@ -739,105 +737,3 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     absent: tuple[NodeId, ...] = ()
     is_unconfirmed: bool = False
     spread: Nanos = 0
-
-
-# Other names that a plan may use for a fault. Reports repeat the name that the plan used.
-FAULT_ALIASES = {"slow": "packet"}
-CUSTOM_FAULT = (
-    "fault"  # The kind of user-defined and composite faults; see nemesis/faults/custom.py.
-)
-
-
-class FaultKind(Struct, frozen=True):
-    """A kind of fault, as recorded in histories.
-
-    Attributes:
-        name: The name of the kind.
-        start_ops: The nemesis operations that start the fault.
-        end_ops: The nemesis operations that end it.
-        needs_heal: If false, a fault that is never healed ends when it has been applied.
-        disturbs_until_healed: If false, only the start and end operations disturb the system, which
-            must work normally between them.
-    """
-
-    name: str
-    start_ops: tuple[str, ...]
-    end_ops: tuple[str, ...]
-    needs_heal: bool = True
-    disturbs_until_healed: bool = True
-
-
-FAULT_KINDS: tuple[FaultKind, ...] = (
-    FaultKind("partition", ("start-partition",), ("stop-partition",)),
-    FaultKind("packet", ("start-packet",), ("stop-packet",)),
-    FaultKind("http", ("start-http",), ("stop-http",)),
-    FaultKind("reset", ("start-reset",), ("stop-reset",)),
-    FaultKind("step", ("start-step",), ("stop-step",)),
-    FaultKind("kill", ("kill",), ("start",)),
-    FaultKind("pause", ("pause",), ("resume",)),
-    FaultKind(STALL, ("start-stall",), ("stop-stall",)),
-    FaultKind("restart", ("restart",), ("restarted",)),
-    FaultKind(
-        "upgrade", ("upgrade",), ("roll-back",), needs_heal=False, disturbs_until_healed=False
-    ),
-    FaultKind("restore", ("backup",), ("restore",), needs_heal=False, disturbs_until_healed=False),
-    FaultKind("replace", ("replace",), ("replaced",)),
-    FaultKind("exec", ("exec",), ("await-exec",)),
-    FaultKind("membership", ("shrink",), ("grow",), needs_heal=False),
-    FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",), needs_heal=False),
-    FaultKind("transfer", ("start-transfer",), ("stop-transfer",), needs_heal=False),
-    FaultKind(MAINTENANCE, ("start-maintenance",), ("stop-maintenance",), needs_heal=False),
-    FaultKind("move-shards", ("start-move",), ("stop-move",)),
-    FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
-    FaultKind(
-        "disk",
-        (
-            "slow-disk",
-            "lose-unsynced",
-            "torn-write",
-            "corrupt",
-            CORRUPT_FILE,
-            "fill-disk",
-            IO_ERROR,
-        ),
-        ("heal-disk",),
-    ),
-)
-
-
-def get_fault_name(kind: str, f: str, package: str) -> str:
-    """Return the plan's word for a fault, given its kind, start operation and package name.
-
-    >>> get_fault_name("packet", "packet", "slow-2"), get_fault_name("disk", "slow-disk", "")
-    ('slow', 'slow-disk')
-    >>> get_fault_name(CUSTOM_FAULT, "start-fault", "kill_two-3")
-    'kill_two'
-    """
-    if kind == CUSTOM_FAULT and package:
-        return re.sub(r"-\d+$", "", package)
-    alias = package.partition("-")[0]
-    if FAULT_ALIASES.get(alias) == kind:
-        return alias
-    known = find_fault_kind(f)
-    return f if known and f in known.start_ops and len(known.start_ops) > 1 else kind
-
-
-def get_declared_name(name: str, options: Mapping[str, Any]) -> str:
-    """Return the name under which a system declares whether it tolerates a plan's fault.
-
-    >>> get_declared_name("slow", {}), get_declared_name("kill", {"silent_wipe": True})
-    ('packet', 'silent-wipe')
-    """
-    if name == "corrupt" and options.get("last"):
-        return "corrupt-last"
-    if options.get("silent_wipe"):
-        return "silent-wipe"
-    if options.get("wipe"):
-        return "wipe"
-    return FAULT_ALIASES.get(name, name)
-
-
-@lru_cache(maxsize=256)
-def find_fault_kind(f: str) -> FaultKind | None:
-    """Return the kind of fault that the nemesis operation `f` starts or ends, if any."""
-    return next((kind for kind in FAULT_KINDS if f in kind.start_ops or f in kind.end_ops), None)

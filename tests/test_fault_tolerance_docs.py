@@ -13,7 +13,7 @@ from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
-from weaklink.nemesis.actions import CUSTOM_FAULT, FAULT_ALIASES
+from weaklink.nemesis.catalog import CUSTOM, FAULT_ALIASES
 from weaklink.nemesis.faults import REGISTRY
 from weaklink.nemesis.validation.kinds import fault_kind
 
@@ -33,7 +33,7 @@ MODES: dict[str, dict[str, Any]] = {
 FAULTS = {
     name: ComponentSpec(name, {})
     for name in REGISTRY
-    if name not in FAULT_ALIASES and fault_kind(name) != CUSTOM_FAULT
+    if name not in FAULT_ALIASES and fault_kind(name) != CUSTOM.kind
 }
 FAULTS |= DISK_LOSSES
 

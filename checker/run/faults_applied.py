@@ -14,7 +14,8 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
-from weaklink.nemesis.actions import find_fault_kind, resolve_count
+from weaklink.nemesis.actions import resolve_count
+from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.intervals import (
     NODE_STATUS_BY_FAULT,
     FaultInterval,

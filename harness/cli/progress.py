@@ -15,7 +15,7 @@ from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.nemesis.actions import find_fault_kind, get_fault_name
+from weaklink.nemesis.catalog import find_fault_kind, get_fault_name
 
 if TYPE_CHECKING:
     from weaklink.harness.contracts.driver import DriverStatus

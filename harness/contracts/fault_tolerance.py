@@ -11,14 +11,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 
-STANDARD_FAULTS = ("partition", "kill", "pause", "packet", "restart")
-# The faults that a program or a database can declare.
-PROGRAM_FAULTS = (
-    *STANDARD_FAULTS,
-    *("reset", "membership", "replace", "wipe", "transfer", "maintenance"),
-    *("bump-clock", "strobe-clock", "slow-disk", "fill-disk", "lose-unsynced", "torn-write"),
-    *("io-error", "corrupt-file", "silent-wipe"),
-)
 FUSE_FAULTS = ("slow-disk", "fill-disk", "io-error")  # On a live program, only FUSE injects them.
 STOPPED_NODE_REMOVALS = ("replace", "wipe")  # These stop a node, and then remove it.
 STOPPED_NODE_CANNOT_LEAVE = (

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from weaklink.harness.generator.base import Context, Generator, GeneratorStep, Pending
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op
-from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.catalog import find_fault_kind
 
 _EXCLUSIVE_ROLES = ("leader", "head", "tail")  # A new holder replaces the previous one.
 _STOPPING_EVIDENCE = frozenset({"killed", "terminated"})  # See `FaultReport.evidence`.

@@ -17,9 +17,9 @@ from weaklink.harness.base.options import (
     PositiveDuration,
     ScalarType,
 )
-from weaklink.harness.contracts.fault_tolerance import PROGRAM_FAULTS
 from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
 from weaklink.nemesis.actions import STALL
+from weaklink.nemesis.catalog import PROGRAM_FAULTS
 
 MAX_NODES = 100
 _FAULTS_BY_LIMIT = {

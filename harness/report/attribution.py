@@ -31,7 +31,7 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
 )
 from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
-from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 SYSTEM = "system"

@@ -23,7 +23,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
-from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     NemesisEvent,

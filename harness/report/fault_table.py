@@ -13,7 +13,7 @@ from weaklink.harness.history.formatting import format_time, format_unquoted, sa
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.store.run_result import CheckOutcome
-from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.intervals import NemesisEvent, find_fault_intervals
 
 MAX_OUTAGES_PER_FAULT = 4  # Operation types listed in a fault's row.

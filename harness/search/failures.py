@@ -34,7 +34,7 @@ from weaklink.harness.store import failure_db
 from weaklink.harness.store.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import MAX_EXAMPLES, FailureExample, FailureRecord
-from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.catalog import get_declared_name
 
 
 class FailedRuns(Struct):

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import PROGRAM_FAULTS
 from weaklink.harness.contracts.guarantees import SettingRange
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
@@ -36,7 +35,8 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     find_tolerated_faults,
     list_maintenance_tasks,
 )
-from weaklink.nemesis.actions import MAINTENANCE, STALL, get_declared_name
+from weaklink.nemesis.actions import MAINTENANCE, STALL
+from weaklink.nemesis.catalog import PROGRAM_FAULTS, get_declared_name
 
 # The options without which a fault is invalid for any system.
 _REQUIRED_OPTIONS = {"packet": {"loss": 0.1}}

@@ -20,7 +20,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.actions import (
-    CUSTOM_FAULT,
     CUT,
     DISK_FULL,
     DISK_SLOW,
@@ -43,6 +42,7 @@ from weaklink.nemesis.actions import (
     StartNode,
     StrobeClock,
 )
+from weaklink.nemesis.catalog import CUSTOM
 from weaklink.nemesis.faults import fault_report
 from weaklink.nemesis.faults.options import FaultDefinition
 from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, ScheduleOptions
@@ -100,13 +100,13 @@ class CustomNemesis:
         nodes = tuple(dict.fromkeys(node for action in applied for node in _affected_nodes(action)))
         if op.f == STOP_FAULT:
             self._undo_actions = [action for action in self._undo_actions if action not in applied]
-            return fault_report.complete_stop(op, CUSTOM_FAULT, results, targets=nodes)
+            return fault_report.complete_stop(op, CUSTOM.kind, results, targets=nodes)
         self._undo_actions = [*_invert_actions(reversed(applied)), *self._undo_actions]
         description = " ".join((self._name, *nodes))
         skip_reason = "the fault function returned no actions"
         return fault_report.complete_start(
             op,
-            CUSTOM_FAULT,
+            CUSTOM.kind,
             results,
             targets=nodes,
             description=description,

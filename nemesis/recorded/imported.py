@@ -13,7 +13,7 @@ from typing import Any
 
 from weaklink.harness.base.grudges import Grudge, describe_grudge
 from weaklink.harness.history.formatting import format_value
-from weaklink.nemesis.actions import FaultKind, find_fault_kind
+from weaklink.nemesis.catalog import FaultKind, find_fault_kind
 
 _MAX_VALUE_CHARS = 80
 _COLLECTIONS = (list, tuple, set, frozenset)

@@ -14,12 +14,15 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op
-from weaklink.nemesis.actions import (
-    CUSTOM_FAULT,
-    KILL_POINT,
+from weaklink.nemesis.actions import KILL_POINT, FaultReport
+from weaklink.nemesis.catalog import (
+    CUSTOM,
+    IMPORTED,
+    FaultDuration,
     FaultKind,
-    FaultReport,
+    FaultType,
     find_fault_kind,
+    find_recorded_type,
     get_fault_name,
 )
 from weaklink.nemesis.recorded.imported import (
@@ -89,6 +92,11 @@ class NemesisEvent(Struct, frozen=True):
         return get_fault_name(self.kind, self.f, self.package)
 
     @property
+    def type(self) -> FaultType:
+        """The type of the fault that the operation starts or ends."""
+        return find_recorded_type(self.f, self.package)
+
+    @property
     def lateness(self) -> str:
         """A phrase that says how late the operation was and why, or "" if it was on time."""
         cause = f"the fault {self.delayed_by}" if self.delayed_by else "its previous injection"
@@ -136,6 +144,12 @@ class FaultInterval(Struct, frozen=True):
     holds_for: Nanos = 0
     invoked_at: Nanos | None = None
     trigger: str = ""
+
+    @property
+    def type(self) -> FaultType:
+        """The fault's entry in the catalog."""
+        fault = find_recorded_type(self.f, self.package)
+        return fault if self.f == fault.start_op else IMPORTED  # Jepsen's `start` ends no kill.
 
     @property
     def onset(self) -> Nanos:
@@ -276,7 +290,9 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
         kind = kinds[event.f]
         if kind is None:
             continue
-        if event.state == "skipped" and (event.f in kind.start_ops or not kind.needs_heal):
+        if event.state == "skipped" and (
+            event.f in kind.start_ops or not event.type.duration.needs_heal
+        ):
             continue
         key = (kind, event.package)
         if event.f in kind.start_ops:
@@ -324,7 +340,7 @@ def _make_other_intervals(events: list[NemesisEvent], history_end: Nanos) -> lis
 def _make_unhealed_interval(
     event: NemesisEvent, kind: FaultKind, history_end: Nanos
 ) -> FaultInterval:
-    if kind.needs_heal or event.completed_at is None:
+    if event.type.duration.needs_heal or event.completed_at is None:
         return _make_fault_interval(event, kind, history_end, False)
     applied = _make_fault_interval(event, kind, event.completed_at, True)
     return replace(applied, start=event.invoked_at, is_permanent=True)
@@ -360,7 +376,7 @@ def find_disturbed_periods(history: History) -> list[tuple[Nanos, Nanos]]:
     periods = [
         (fault.start, fault.end)
         for fault in find_fault_intervals(history)
-        if (kind := find_fault_kind(fault.f)) and kind.disturbs_until_healed
+        if fault.type.duration is not FaultDuration.LASTING
     ]
     for event in nemesis_events(history):
         if is_disturbing(event):
@@ -390,7 +406,7 @@ def _make_fault_interval(
         event.nodes,
     )
     label = f"{interval.name} {event.description}".strip()
-    if interval.kind in ("step", CUSTOM_FAULT):  # Its description is a whole phrase.
+    if interval.kind in ("step", CUSTOM.kind):  # Its description is a whole phrase.
         label = event.description or label
     short_label = " ".join((interval.name, *event.nodes))
     return replace(
@@ -704,7 +720,7 @@ def _describe_fault_start(fault: FaultInterval, now: Nanos) -> tuple[Nanos, str]
     """Return when a fault began, as seen at `now`, and a phrase for that moment."""
     if now < fault.start:
         return fault.onset, f"the request for {fault.label}"
-    if fault.kind in (KILL_KIND, "step", CUSTOM_FAULT):  # These labels name a moment already.
+    if fault.kind in (KILL_KIND, "step", CUSTOM.kind):  # These labels name a moment already.
         return fault.start, fault.label
     return fault.start, f"the start of {fault.label}"
 

@@ -11,7 +11,8 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.nemesis.actions import QUORUM_SAFE, TRIGGER_NODE, get_declared_name
+from weaklink.nemesis.actions import QUORUM_SAFE, TRIGGER_NODE
+from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.faults.clock import BumpClockOptions, StrobeClockOptions
 from weaklink.nemesis.targets import parse_targets
 

@@ -51,7 +51,7 @@ from weaklink.harness.store.run_result import (
     get_main_remedy,
     primary_failures,
 )
-from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.nemesis.recorded.overlaps import find_overlapping_faults
 from weaklink.nemesis.validation.limits import warn_untolerated_faults

@@ -9,7 +9,7 @@ from weaklink.harness.analysis.event_coverage import STOPPING_FAULTS, AimedFault
 from weaklink.harness.contracts.system import StateMachineSystem, System
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
-from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.recorded.intervals import FaultInterval
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import normalize_trigger, parse_triggers

@@ -11,7 +11,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureError
 from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
-from weaklink.nemesis.actions import find_fault_kind
+from weaklink.nemesis.catalog import find_fault_kind
 
 MIN_FAILED_OPS = 20  # Per kind of operation.
 GRACE_PERIOD = 10 * SECOND  # The system may still be electing its first leader.

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import ComponentSpec, Plan
@@ -29,7 +28,8 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     is_reusable,
     sample_declared_fault,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, FAULT_ALIASES, TRIGGER_NODE, get_declared_name
+from weaklink.nemesis.actions import CORRUPT_FILE, TRIGGER_NODE
+from weaklink.nemesis.catalog import FAULT_ALIASES, STANDARD_FAULTS, get_declared_name
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.nemesis.targets import ONE_OF, to_explicit_form

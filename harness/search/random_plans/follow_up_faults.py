@@ -13,7 +13,6 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
@@ -27,6 +26,7 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     sample_declared_fault,
 )
 from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
+from weaklink.nemesis.catalog import STANDARD_FAULTS
 from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.nemesis.targets import to_explicit_form
 

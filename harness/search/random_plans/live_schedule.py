@@ -22,7 +22,6 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.contracts.features import BULK_LOAD
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
@@ -46,7 +45,8 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_maintenance_tasks,
     sample_declared_fault,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE, get_declared_name
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
+from weaklink.nemesis.catalog import STANDARD_FAULTS, get_declared_name
 from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RARE
 from weaklink.nemesis.targets import TOGETHER
 

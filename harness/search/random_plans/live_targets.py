@@ -12,7 +12,7 @@ from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
-from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.targets import (
     TARGET_KEYS,
     NameKind,

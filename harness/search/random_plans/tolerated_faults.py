@@ -17,7 +17,8 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, STALL, get_declared_name
+from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, STALL
+from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.targets import to_explicit_form
 from weaklink.nemesis.validation.declarations import list_default_faults
 from weaklink.nemesis.validation.kinds import fault_kind

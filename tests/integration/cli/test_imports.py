@@ -43,7 +43,7 @@ APPLICATION_MODULES = (
     "harness.client.service*",
     "harness.drivers.live.external_*",
     "harness.drivers.live.network.*relay*",
-    "nemesis.connection_reset",
+    "nemesis.faults.connection_reset",
     "systems.databases*",
     "systems.services*",
 )

@@ -12,7 +12,7 @@ import pytest
 from tests.support.paths import ROOT, TREES
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
-from weaklink.nemesis.actions import FAULT_ALIASES
+from weaklink.nemesis.catalog import FAULT_ALIASES
 from weaklink.nemesis.faults import REGISTRY
 
 PAGE_PATH = "docs/how-to/fault-cookbook.md"

@@ -9,7 +9,7 @@ import pytest
 from tests.support.builders.histories import build_history
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.base.durations import MS
-from weaklink.nemesis.actions import FAULT_KINDS, FaultKind
+from weaklink.nemesis.catalog import CUSTOM, FAULT_TYPES, FaultType
 from weaklink.nemesis.recorded.intervals import find_disturbed_periods, find_fault_intervals
 
 LAST_READ = [(90, 0, "invoke", "read", None), (99, 0, "ok", "read", 1)]
@@ -25,12 +25,12 @@ def sample_disturbed_times(*rows: list[Any]) -> list[int]:
     return [at for at in range(5, 60, 10) if any(start <= at * MS <= end for start, end in periods)]
 
 
-@pytest.mark.parametrize("kind", FAULT_KINDS, ids=lambda kind: kind.name)
-def test_fault_disturbs_while_it_is_applied_and_healed(kind: FaultKind) -> None:
+@pytest.mark.parametrize("fault", [*FAULT_TYPES.values(), CUSTOM], ids=lambda fault: fault.name)
+def test_fault_disturbs_while_it_is_applied_and_healed(fault: FaultType) -> None:
     times = sample_disturbed_times(
-        nemesis_op(10, kind.start_ops[0], "installed"), nemesis_op(30, kind.end_ops[0], "healed")
+        nemesis_op(10, fault.start_op, "installed"), nemesis_op(30, fault.stop_op, "healed")
     )
-    assert times == ([15, 35] if kind.name in ("upgrade", "restore") else [15, 25, 35])
+    assert times == ([15, 35] if fault.name in ("upgrade", "restore") else [15, 25, 35])
 
 
 @pytest.mark.parametrize(

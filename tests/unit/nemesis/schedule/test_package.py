@@ -21,7 +21,8 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver import InjectCommand, WakeCommand
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op, invoke, observation
-from weaklink.nemesis.actions import HealLinks, KillNode, Role, StartNode, find_fault_kind
+from weaklink.nemesis.actions import HealLinks, KillNode, Role, StartNode
+from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.faults import REGISTRY
 from weaklink.nemesis.faults.options import FaultConflicts
 from weaklink.nemesis.schedule.package import compose_packages

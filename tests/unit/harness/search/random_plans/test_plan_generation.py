@@ -10,7 +10,6 @@ from tests.support.paths import bundled_system_plans
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.fault_tolerance import STANDARD_FAULTS
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
@@ -20,7 +19,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans
 from weaklink.harness.search.random_plans.cluster_config import ensure_lock_contention
-from weaklink.nemesis.actions import get_declared_name
+from weaklink.nemesis.catalog import STANDARD_FAULTS, get_declared_name
 from weaklink.nemesis.validation.limits import may_destroy_data
 
 
