@@ -35,19 +35,13 @@ from msgspec.structs import astuple
 
 from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import (
-    find_bundled_plan,
-    list_bundled_roots,
-    list_plans_in,
-)
+from weaklink.harness.runner.plans.plan_loader import list_bundled_roots, list_plans_in
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
 PLAN_DIRECTORIES = ("databases", "programs", "services")
-TABLE_ROW = re.compile(r"^\| `(.+?)` \| .*? \| (.+?) \|", re.MULTILINE)
-TABLE_HEADER = (
-    "| plan | lines | expected | runs as expected | median | worst |\n|---|---|---|---|---|---|\n"
-)
+TABLE_ROW = re.compile(r"^\| `(.+?)` \| (.+?) \|", re.MULTILINE)
+TABLE_HEADER = "| plan | expected | runs as expected | median | worst |\n|---|---|---|---|---|\n"
 EXPECTED = "as expected"
 KILLED = "killed midway"
 CLEANUP_TIMEOUT_S = 15.0  # How long a run's processes may take to exit after it ends.
@@ -268,11 +262,10 @@ def write_table(page: Path, table: str, past_runs: Sequence[ReproductionRun]) ->
 
 
 def _format_row(plan: str, expected: str, runs: Sequence[ReproductionRun]) -> str:
-    line_count = len(find_bundled_plan(plan).read_text().splitlines())
     as_expected = sum(run.outcome == EXPECTED for run in runs)
     durations = [run.duration_s for run in runs] or [0.0]
     times = f"{median(durations):.0f} s | {max(durations):.0f} s"
-    return f"| `{plan}` | {line_count} | {expected} | {as_expected} of {len(runs)} | {times} |\n"
+    return f"| `{plan}` | {expected} | {as_expected} of {len(runs)} | {times} |\n"
 
 
 if __name__ == "__main__":

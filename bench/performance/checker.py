@@ -36,7 +36,7 @@ Command = Sequence[str | Path]
 
 
 def main() -> None:
-    """Measure the selected cases, print each result, and optionally write the page."""
+    """Measure the selected cases, print each result, and optionally update the page."""
     args = _parse_args()
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode.
     check = "check", "--model", "cas-register"
@@ -58,7 +58,8 @@ def main() -> None:
         results.append(page.CaseResult(case, _measure_case(case, programs, args), target_s))
         print(page.format_row(results[-1], unit_s), flush=True)
     if args.page and results:
-        args.page.write_text(page.format_page(results, unit_s, _describe_conditions(args, unit_s)))
+        section = page.format_section(results, unit_s, _describe_conditions(args, unit_s))
+        args.page.write_text(page.update_page(args.page.read_text(), section))
 
 
 def _parse_args() -> argparse.Namespace:
@@ -73,7 +74,7 @@ def _parse_args() -> argparse.Namespace:
     parser.add_argument("--porcupine-version", default="version 1.3.0", help="for the page")
     parser.add_argument("--timeout", type=float, default=60, help="wall-clock seconds per run")
     parser.add_argument("--memory-limit", type=int, default=4000, help="megabytes per run")
-    parser.add_argument("--page", type=Path, help="write the documentation page to this file")
+    parser.add_argument("--page", type=Path, help="update the table in this page")
     return parser.parse_args()
 
 

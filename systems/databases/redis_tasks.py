@@ -508,7 +508,9 @@ _TASKS = {
         "Writes and uses keys that expire within 200 ms.", partial(_run_on_primary, _EXPIRE_KEYS)
     ),
     "expire-fields": _TaskDefinition(
-        "The same for fields of hashes.", partial(_run_on_primary, _EXPIRE_FIELDS), FIELD_EXPIRY
+        "Writes and uses fields of hashes that expire.",
+        partial(_run_on_primary, _EXPIRE_FIELDS),
+        FIELD_EXPIRY,
     ),
     "consume-stream": _TaskDefinition(
         "Reads, claims and acknowledges the entries of a capped stream in a consumer group.",

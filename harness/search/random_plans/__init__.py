@@ -1,6 +1,6 @@
 """Generate random test plans.
 
-A handwritten plan finds only the bugs that it was designed for. A generated plan takes its system
+A fixed plan finds only the bugs that it was designed for. A generated plan takes its system
 and workload from a base plan that expects valid results, so the guarantees are known. It randomizes
 the rest: the faults, their targets and timing, the numbers of nodes and clients, and the system's
 configuration.
@@ -13,6 +13,10 @@ earlier runs measured, so such a run is reproduced from its saved plan. `LiveSch
 simulator's strategies at that pace. `TwoGroupSchedule` chains pairs of faults in two shards or
 services, and `DamageSchedule` damages the least-tried kinds of file. The driver `vm` gets the same
 plans as `live`, with thread stalls in addition.
+
+The search is not guided by coverage, and does not learn triggers from a system's file operations
+or logs. In small trials, neither found bugs sooner: three seeded bugs for the first, and three bugs
+of real systems with two seeds for the second.
 """
 
 from __future__ import annotations
@@ -110,7 +114,7 @@ SIM_STRATEGY_WEIGHTS = {
     FuzzStrategy.MIXED_FAULTS: 1,
     FuzzStrategy.ISOLATE_NODE: 7,
     FuzzStrategy.FOLLOW_UP: 2,
-    FuzzStrategy.CHAINS: 3,  # More chains find fewer bugs; see docs/benchmarks/fuzzing.md.
+    FuzzStrategy.CHAINS: 3,  # Twice this share found fewer seeded bugs, without step rules.
     FuzzStrategy.CHURN: 10,
     FuzzStrategy.COMBINATION: 3,
 }

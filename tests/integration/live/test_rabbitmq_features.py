@@ -45,7 +45,7 @@ def test_brokers_form_a_cluster_behind_relays(tmp_path: Path) -> None:
 
 
 def test_broker_that_misses_a_bulk_load_installs_a_snapshot(tmp_path: Path) -> None:
-    # The kill would strand messages; see docs/findings/rabbitmq-cancelled-consumer.md.
+    # The kill would strand messages; see docs/findings/bugs-found.md.
     spellings = [
         spelling.name
         for spelling in list_spellings("quorum")

@@ -7,6 +7,7 @@ import pytest
 from bench.performance.checking import page
 from bench.performance.checking.cases import CheckCase, write_history
 from bench.performance.process_tree import ProcessTreeUsage
+from tests.support.paths import ROOT
 from weaklink import check
 
 
@@ -32,4 +33,13 @@ def test_a_program_without_a_verdict_neither_wins_nor_meets_a_target() -> None:
     ]
     assert [result.meets_target for result in results] == [True, True, False]
     winners = "- 1 operations, 5 clients, valid\n- 3 operations, 5 clients, valid\n"
-    assert f"faster on 2 of these 3 histories:\n\n{winners}" in page.format_page(results, 1.0, [])
+    section = page.format_section(results, 1.0, [])
+    assert f"faster on 2 of these 3 histories:\n\n{winners}" in section
+
+
+def test_update_replaces_only_the_generated_text_of_the_page() -> None:
+    text = (ROOT / "docs/benchmarks/measurements.md").read_text()
+    updated = page.update_page(text, "new")
+    assert f"{page.START_MARKER}\n\nnew\n\n{page.END_MARKER}" in updated
+    generated = text.partition(page.START_MARKER)[2].partition(page.END_MARKER)[0]
+    assert page.update_page(updated, generated.strip()) == text
