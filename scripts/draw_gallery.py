@@ -240,7 +240,7 @@ def format_example(example: Example) -> str:
         link = f"../../../{HISTORIES}/{source.history}"
         if not Path(source.history).suffix:
             link += "/history.jsonl"
-        origin = f"It comes from [a handwritten history]({link}):"
+        origin = f"It comes from [a constructed history]({link}):"
     name = example.kind.removeprefix(TRANSACTION_PREFIX)
     return (
         f"## {example.title}\n\n"
@@ -273,7 +273,7 @@ def format_contents(family: Family) -> str:
 
 
 def render_pages(gallery: Gallery) -> dict[Path, str]:
-    """Return the text of each page. The first page keeps its handwritten introduction."""
+    """Return the text of each page. The first page keeps its introduction."""
     introduction = INDEX_PAGE.read_text(encoding="utf-8").partition(MARKER)[0]
     contents = "\n".join(map(format_contents, gallery.families))
     pages = {INDEX_PAGE: f"{introduction}{MARKER}\n\n{contents}"}

@@ -1,6 +1,6 @@
 """Each seeded bug that needs two coordinated events is observable by clients.
 
-Each bug has a handwritten plan in which a check of the history fails with invariants disabled.
+Each bug has a plan in which a check of the history fails with invariants disabled.
 `weaklink fuzz` does not use these plans.
 """
 

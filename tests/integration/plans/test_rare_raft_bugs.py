@@ -1,6 +1,6 @@
 """Each rare seeded Raft bug is observable by clients.
 
-Each bug has a short, hand-written plan that exposes it without invariant checks, and that the
+Each bug has a short plan that exposes it without invariant checks, and that the
 correct store passes. `weaklink fuzz` does not use these plans, and must find the bugs unaided.
 """
 

@@ -1,4 +1,4 @@
-"""Handwritten histories and anomalies for tests of the plots."""
+"""Constructed histories and anomalies for tests of the plots."""
 
 from __future__ import annotations
 

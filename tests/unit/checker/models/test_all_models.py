@@ -1,4 +1,4 @@
-"""Tests of all models, with histories from reference objects and written by hand."""
+"""Tests of all models, with constructed histories and those of reference objects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests that the `transactions` checker names each anomaly in handwritten histories."""
+"""Tests that the `transactions` checker names each anomaly in constructed histories."""
 
 from __future__ import annotations
 

@@ -92,7 +92,7 @@ def test_brute_force_oracle_does_not_import_checker() -> None:
     (False, ["w1", "r1"], True),
     (False, ["w1", "r2"], False),
 ])  # fmt: skip
-def test_brute_force_oracle_on_handwritten_histories(
+def test_brute_force_oracle_on_constructed_histories(
     tree: bool, order: list[str], holds: bool
 ) -> None:
     """One process writes key 1 and then reads it."""
