@@ -42,7 +42,7 @@ _record_option = click.option(
     "weaklink run demo-craq",
     "weaklink run craq-kill-tail --matrix nodes=3,5,7",
     "weaklink run my-store.yaml --smoke",
-    "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
+    "weaklink run raft-kv raft-txn --driver sim --test-count 10 --junit-xml results.xml",
     cls=ReportedCommand,
 )
 @plans_argument

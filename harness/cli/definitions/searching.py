@@ -141,7 +141,7 @@ def fuzz(
 
 
 @define_command(
-    "weaklink chaos plans/raft --driver sim --max-time 30m",
+    "weaklink chaos raft-kv raft-txn --driver sim --max-time 30m",
     cls=ReportedCommand,
 )
 @plans_argument

@@ -15,7 +15,7 @@ from weaklink.harness.cli.definitions.shared import (
 from weaklink.harness.cli.help_format import argument
 
 
-@define_command("weaklink validate plans/raft", "weaklink validate --explain craq-kill-tail")
+@define_command("weaklink validate raft-kv", "weaklink validate --explain craq-kill-tail")
 @plans_argument
 @driver_option
 @set_option
