@@ -28,6 +28,11 @@ class FaultScope(Enum):
     NODES_IN_TURN = auto()  # All of its targets, one after the other.
     CLUSTER = auto()  # It may choose among its targets, or have none.
 
+    @property
+    def is_per_node(self) -> bool:
+        """Whether the fault must reach each of its targets."""
+        return self in (FaultScope.NODES, FaultScope.NODES_IN_TURN)
+
 
 class NodeEffect(Enum):
     """What happens to the nodes that a fault hits."""
@@ -131,7 +136,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
         tolerance: Which systems are expected to tolerate it.
         limits: The fields of `FaultLimit` that apply to it, apart from those that apply to all.
         caveat: If many correct systems do not claim to tolerate it, completes "the plan ...".
-        color: Its color in plots.
+        color: The color of its kind in plots.
     """
 
     name: str
@@ -152,6 +157,16 @@ class FaultType(Struct, frozen=True, kw_only=True):
     limits: tuple[str, ...]
     caveat: str
     color: str
+
+    @property
+    def moves_clocks(self) -> bool:
+        """Whether it changes the wall clocks of its nodes."""
+        return self.kind == "clock"
+
+    @property
+    def acts_on_disks(self) -> bool:
+        """Whether it needs control of its nodes' disks or files."""
+        return self.kind == "disk"
 
 
 # Network faults

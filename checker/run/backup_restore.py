@@ -24,6 +24,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, Op
+from weaklink.nemesis.catalog import RESTORE
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 INCLUDED = "in"
@@ -42,9 +43,9 @@ def find_restores(history: History) -> list[BackupRestoreSpans]:
             event.invoked_at,
             history.end_time if event.completed_at is None else event.completed_at,
         )
-        if event.f == "backup" and event.state == "installed":
+        if event.f == RESTORE.start_op and event.state == "installed":
             backup_span = span
-        elif event.f == "restore" and event.evidence.get("restored") and backup_span:
+        elif event.f == RESTORE.stop_op and event.evidence.get("restored") and backup_span:
             rollbacks.append((backup_span, span))
             backup_span = None
     return rollbacks

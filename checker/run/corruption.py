@@ -9,7 +9,7 @@ from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.catalog import DataEffect
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
@@ -34,7 +34,9 @@ class CorruptionChecker:
         if not nodes:  # `faults-applied` reports this.
             return CheckResult(Verdict.VALID, None, {"evidence": "no file was damaged"})
         restart = max(
-            fault.end for fault in find_fault_intervals(history) if fault.f == CORRUPT_FILE
+            fault.end
+            for fault in find_fault_intervals(history)
+            if fault.type.data_effect is DataEffect.DAMAGES
         )
         reads = [call for call in history.calls if self._is_read(call.invoke)]
         later = [

@@ -14,10 +14,10 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import resolve_count
-from weaklink.nemesis.catalog import find_fault_kind
+from weaklink.nemesis.catalog import DataEffect, NodeEffect, find_fault_kind
 from weaklink.nemesis.recorded.intervals import (
-    NODE_STATUS_BY_FAULT,
     FaultInterval,
     NemesisEvent,
     find_fault_intervals,
@@ -27,46 +27,8 @@ from weaklink.nemesis.targets import NameKind, parse_name
 
 INSTALLED = "installed"
 
-# The evidence required of each fault: the message for a fault without effect, followed by the
-# driver's counters, at least one of which must be nonzero. The key is the kind of fault, or the
-# start operation for clock and disk faults. Other faults, such as kill and pause, are confirmed
-# when they start. `unused` counts links that the program never uses, and `synced` counts files that
-# had nothing to lose because the program had correctly synced them.
-_NO_PACKET_EFFECT = "did not delay, drop, duplicate or reorder any message"
-_NO_REQUEST_EFFECT = (
-    "affected no request (only decoded HTTP with its links, method and path is recognized)"
-)
-REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
-    "partition": ("dropped no message", "dropped", "unused"),
-    "packet": (_NO_PACKET_EFFECT, "delayed", "lost", "duplicated", "reordered", "unused"),
-    "http": (_NO_REQUEST_EFFECT, "requests"),
-    "reset": ("found no open connection", "connections"),
-    "stall": ("stalled no thread: lower its `one_in`, or let it last longer", "stalls"),
-    "restore": ("restored no node", "restored"),
-    "bump-clock": ("moved no clock", "moved_ms"),
-    "strobe-clock": ("moved no clock", "moved_ms"),
-    "slow-disk": ("slowed no sync", "slowed"),
-    "lose-unsynced": (
-        "lost no record: all data was synced before every kill",
-        "lost",
-        "synced",
-        "undone",
-    ),
-    "torn-write": ("tore no record: all data was synced before every kill", "torn", "synced"),
-    "fill-disk": ("rejected no write", "refused"),
-    "io-error": ("failed no call: check its `files` and `call`", "failed"),
-    "corrupt": ("damaged no record", "damaged"),
-    "corrupt-file": ("damaged no file: check its `files`, and that `{data}` has data", "damaged"),
-}
-
-# The start operations that stop or pause nodes, so that other faults cannot hit them.
-_STOPPING_OPS = frozenset(
-    {*NODE_STATUS_BY_FAULT, "restart", "replace", "upgrade", "start-step", "start-fault"}
-) - {"start-partition"}
-# The kinds that must reach every target. Others act on links, or choose among their targets.
-_PER_NODE_KINDS = frozenset(
-    {"kill", "pause", "stall", "restart", "upgrade", "replace", "clock", "disk"}
-)
+# These effects may stop or pause a node, so that other faults cannot hit it.
+_STOPPING_EFFECTS = (NodeEffect.PAUSED, NodeEffect.DOWN, NodeEffect.RESTARTED, NodeEffect.UNKNOWN)
 _UNSYNCED_REMEDY = (
     "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
 )
@@ -138,7 +100,7 @@ class FaultsAppliedChecker:
                 continue
             others = [fault for fault in faults if (fault.kind, fault.package) != (kind, package)]
             problem = _check_package(kind, fault_events, Counter(metrics), others)
-            if problem is None and kind in _PER_NODE_KINDS:
+            if problem is None and fault_events[0].type.scope.is_per_node:
                 problem = _check_targets(kind, fault_events, others, self._nodes)
             if problem:
                 problems.append(problem)
@@ -163,7 +125,7 @@ class FaultsAppliedChecker:
     def _check_overlap(self, history: History, faults: Sequence[FaultInterval]) -> Finding | None:
         """Return a finding if there were faults, but no operation was in progress during any."""
         # A reset takes no time. It affects the operations that use the connections later.
-        if all(fault.kind == "reset" for fault in faults) or any(
+        if all(fault.type is catalog.RESET for fault in faults) or any(
             counts.attempted_during_faults for counts in count_operations(history, faults).values()
         ):
             return None
@@ -192,10 +154,6 @@ def _lacks_report(event: NemesisEvent) -> bool:
     return event.completed_at is None or not event.state
 
 
-def _is_start(event: NemesisEvent) -> bool:
-    return (kind := find_fault_kind(event.f)) is not None and event.f in kind.start_ops
-
-
 def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
     """Return the statistics of one fault, computed from its nemesis events.
 
@@ -209,8 +167,8 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
         counts.update(
             {name: int(n) for name, n in event.evidence.items() if type(n) in (int, float)}
         )
-    installed = sum(_is_start(event) and event.state == INSTALLED for event in reported)
-    metrics = {"scheduled": sum(map(_is_start, fault_events)), "installed": installed}
+    installed = sum(event.is_start and event.state == INSTALLED for event in reported)
+    metrics = {"scheduled": sum(event.is_start for event in fault_events), "installed": installed}
     return metrics | dict(sorted(counts.items()))
 
 
@@ -222,14 +180,14 @@ def _not_scheduled_finding(kind: str, name: str) -> Finding:
     )
     return FindingCode.FAULT_NOT_SCHEDULED.finding(
         _describe_not_scheduled([name]),
-        remedy=remedy if kind == "step" else "",
+        remedy=remedy if kind == catalog.STEP.kind else "",
         fault=kind,
         name=name,
     )
 
 
 def _describe_not_scheduled(kinds: Sequence[str]) -> str:
-    if list(kinds) == ["step"]:
+    if list(kinds) == [catalog.STEP.name]:
         return "the step of a `step` fault was not reached"
     names = join_with_conjunction([f"`{kind}`" for kind in kinds], "or")
     return f"the run ended before the first {names} fault"
@@ -262,7 +220,7 @@ def _check_package(
     says how often the fault was applied, and totals its effects, such as dropped messages. `others`
     are the intervals of the other faults.
     """
-    starts = list(filter(_is_start, fault_events))
+    starts = [event for event in fault_events if event.is_start]
     if not counts["installed"]:
         reasons = (
             ", ".join(filter(None, dict.fromkeys(map(_failure_reason, starts))))
@@ -286,19 +244,20 @@ def _check_package(
             f"{message} ({heals[0].reason})", remedy=_WIPE_REMEDY, fault=kind
         )
 
-    for fault in (kind, *sorted({event.f for event in starts})):
-        name = starts[0].name if fault == kind else fault
-        no_effect_text, *counters = REQUIRED_EVIDENCE.get(fault, ("",))
-        if counters and not any(counts[name] for name in counters):
-            if all(_is_start(event) or _lacks_report(event) for event in fault_events):
-                message = f"{name} was never healed, so there is no evidence that it had an effect"
-                return FindingCode.FAULT_NOT_HEALED.finding(message, fault=fault)
-            applied = counts["installed"]
-            message = f"{name} was applied {_format_times(applied)} but {no_effect_text}"
-            remedy = _UNSYNCED_REMEDY if "synced" in counters else ""
-            return FindingCode.FAULT_WITHOUT_EFFECT.finding(
-                message, remedy=remedy, fault=fault, applied=applied
-            )
+    for start in {start.f: start for start in starts}.values():
+        evidence = start.type.evidence
+        if evidence is None or any(counts[counter] for counter in evidence.counters):
+            continue
+        name = start.name
+        if all(event.is_start or _lacks_report(event) for event in fault_events):
+            message = f"{name} was never healed, so there is no evidence that it had an effect"
+            return FindingCode.FAULT_NOT_HEALED.finding(message, fault=start.type.name)
+        applied = counts["installed"]
+        message = f"{name} was applied {_format_times(applied)} but {evidence.if_missing}"
+        remedy = _UNSYNCED_REMEDY if start.type.data_effect is DataEffect.LOSES_UNSYNCED else ""
+        return FindingCode.FAULT_WITHOUT_EFFECT.finding(
+            message, remedy=remedy, fault=start.type.name, applied=applied
+        )
     return None
 
 
@@ -309,7 +268,7 @@ def _check_targets(
     nodes: Sequence[str],
 ) -> Finding | None:
     """Return a finding if a fault's injections together reached only some of its targets."""
-    starts = [event for event in fault_events if _is_start(event) and not _lacks_report(event)]
+    starts = [event for event in fault_events if event.is_start and not _lacks_report(event)]
     reached = {node for start in starts for node in start.nodes}
     faulted = reached.union(*(fault.nodes for fault in others))
     missed_by_target = {
@@ -330,7 +289,7 @@ def _check_targets(
             problem = f"was never applied to {' '.join(sorted(missed))}"
             return _not_applied_finding(kind, starts, problem, obstacles)
     # `node-crashes` reports a node that ends a rollout by failing to start.
-    has_crashed = kind == "restart" and not fault_events[-1].remaining
+    has_crashed = kind == catalog.RESTART.kind and not fault_events[-1].remaining
     missed = set(starts[-1].remaining) - reached
     if missed and not has_crashed and all(start.remaining for start in starts):
         return FindingCode.FAULT_NOT_APPLIED.finding(
@@ -374,7 +333,9 @@ def _find_obstacles(start: NemesisEvent, others: Sequence[FaultInterval]) -> lis
     return [
         fault
         for fault in others
-        if fault.f in _STOPPING_OPS or fault.f == start.f or fault.kind == start.kind == "clock"
+        if fault.type.node_effect in _STOPPING_EFFECTS
+        or fault.f == start.f
+        or (fault.type.moves_clocks and start.type.moves_clocks)
         if fault.start <= (start.completed_at or start.invoked_at) and start.invoked_at <= fault.end
     ]
 
@@ -382,7 +343,7 @@ def _find_obstacles(start: NemesisEvent, others: Sequence[FaultInterval]) -> lis
 def _may_explain_skip(fault: FaultInterval, start: NemesisEvent) -> bool:
     """Return whether to mention `fault` in the advice on a skipped operation."""
     named = set(re.findall(r"[\w-]+\d\b", start.reason))
-    return not named.isdisjoint(fault.nodes) if named else start.kind in _PER_NODE_KINDS
+    return not named.isdisjoint(fault.nodes) if named else start.type.scope.is_per_node
 
 
 def _not_applied_finding(
@@ -390,7 +351,7 @@ def _not_applied_finding(
 ) -> Finding:
     message = f"{starts[0].name} {problem}"
     remedy = ""
-    if kind == "maintenance" and any(start.is_unconfirmed for start in starts):
+    if kind == catalog.MAINTENANCE.kind and any(start.is_unconfirmed for start in starts):
         remedy = _REQUEST_REMEDY
     if obstacles:
         remedy = _OVERLAP_REMEDY

@@ -15,12 +15,8 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.history.history import Call, History
-from weaklink.nemesis.actions import IO_ERROR, STALL
+from weaklink.nemesis.catalog import NodeEffect
 from weaklink.nemesis.recorded.intervals import find_fault_intervals, nemesis_events
-
-_DELAYING_FAULTS = frozenset(
-    {"pause", STALL, "bump-clock", "strobe-clock", "slow-disk", "fill-disk", IO_ERROR}
-)
 
 
 class LossAge(Struct, frozen=True):
@@ -56,7 +52,7 @@ class CrashTimeline:
         self._delays = sorted(
             (fault.onset, fault.delays_end + shifts.get(fault.onset, 0), fault.name)
             for fault in find_fault_intervals(history)
-            if fault.name in _DELAYING_FAULTS
+            if fault.type.node_effect in (NodeEffect.DELAYED, NodeEffect.PAUSED)
         )
 
     def measure_age(self, update: Call) -> LossAge | None:

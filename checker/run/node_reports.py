@@ -38,6 +38,7 @@ from weaklink.harness.history.antithesis_assertions import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
+from weaklink.nemesis.catalog import RESTORE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.intervals import (
     find_fault_intervals,
@@ -104,7 +105,7 @@ class SingleLeaderChecker:
                 history.end_time if event.completed_at is None else event.completed_at,
             )
             for event in nemesis_events(history)
-            if event.f == "restore" or event.evidence.get("wiped")
+            if event.f == RESTORE.stop_op or event.evidence.get("wiped")
         ]
         terms: dict[tuple[int, int, int], dict[str, Op]] = {}  # Each leader's first claim.
         for op in _leadership_claims(history):

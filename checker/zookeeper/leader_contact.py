@@ -13,6 +13,7 @@ from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.nemesis_pairing import find_package_name
+from weaklink.nemesis.catalog import BUMP_CLOCK
 from weaklink.nemesis.recorded.intervals import (
     find_fault_intervals,
     is_disturbing,
@@ -56,7 +57,7 @@ class LeaderContact:
     def find_last_clock_jump(self, expiry: CommittedEntry, before: Nanos) -> Nanos:
         """Return the end of the last change to the leader's clock that began `before`, or -1."""
         faults = self._list_faults(None, before, expiry)
-        return max((fault.end for fault in faults if fault.kind == "clock"), default=-1)
+        return max((fault.end for fault in faults if fault.kind == BUMP_CLOCK.kind), default=-1)
 
     def find_link_delay(self, read: ZooKeeperCall, until: Nanos, expiry: CommittedEntry) -> Nanos:
         """Return how much faults may delay a message between the server of `read` and the leader.
@@ -120,7 +121,7 @@ class LeaderContact:
 
 def _find_disturbances(history: History) -> Iterator[_Disturbance]:
     for fault in find_fault_intervals(history):
-        if fault.f != "bump-clock":  # The clock runs normally between the bump and its reset.
+        if fault.type is not BUMP_CLOCK:  # The clock runs normally between the bump and its reset.
             yield _Disturbance(
                 fault.kind, fault.package or fault.kind, fault.nodes, fault.start, fault.effect_end
             )

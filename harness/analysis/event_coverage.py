@@ -11,15 +11,11 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.nemesis.actions import CORRUPT_FILE, ROLE_TARGETS
+from weaklink.nemesis.actions import ROLE_TARGETS
 from weaklink.nemesis.recorded.intervals import FaultInterval, parse_role_report
 
 STARTING = "starting"  # The role of a node that a fault has stopped, until it has recovered.
 MAX_START_LAG = 2 * SECOND  # A fault may end before its node is ready, and has reported a role.
-CRASHES = ("kill", "lose-unsynced", "torn-write")
-STOPPING_FAULTS = frozenset(
-    {*CRASHES, "restart", "membership", "replace", "wipe", "silent-wipe", CORRUPT_FILE}
-)
 
 
 class AimedFault(Struct, frozen=True):

@@ -18,6 +18,7 @@ from weaklink.harness.client.served import Outcome, may_block
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
+from weaklink.nemesis.catalog import MAINTENANCE
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
@@ -247,7 +248,7 @@ def _name_faults(faults: Sequence[FaultInterval]) -> str:
 
 
 def _name_fault(fault: FaultInterval) -> str:
-    if not fault.target or fault.kind == "maintenance":  # Its label names the task.
+    if not fault.target or fault.type is MAINTENANCE:  # Its label names the task.
         return fault.label
     return f"{fault.name} {fault.target.removesuffix('.all')}"
 

@@ -28,19 +28,10 @@ from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.client.served import Outcome
 from weaklink.harness.history.history import History
-from weaklink.nemesis.recorded.intervals import (
-    KILL_KIND,
-    LEADING_ROLES,
-    FaultInterval,
-    nemesis_events,
-)
+from weaklink.nemesis.catalog import KILL, FaultScope
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES, FaultInterval, nemesis_events
 
 COMMON_SHARE = 0.1
-_FAILOVER_CAUSES = frozenset({KILL_KIND, "pause", "partition"})
-# These may last for a whole run, and leave every node in the cluster.
-_BACKGROUND_FAULTS = frozenset(
-    {"packet", "slow-disk", "stall", "bump-clock", "strobe-clock", "maintenance"}
-)
 
 
 class RecoveryTimes(Struct, frozen=True):
@@ -96,7 +87,7 @@ class _Successes:
 
 def measure_recovery_times(history: History, faults: Sequence[FaultInterval]) -> RecoveryTimes:
     """Return the failovers and restarts in a history, whose fault intervals are `faults`."""
-    outages = [fault for fault in faults if fault.name not in _BACKGROUND_FAULTS]
+    outages = [fault for fault in faults if not fault.type.is_background]
     if not outages:
         return RecoveryTimes()
     successes = _Successes(get_ledger(history).requests)
@@ -119,11 +110,12 @@ def measure_recovery_times(history: History, faults: Sequence[FaultInterval]) ->
         if heal_start is None:
             continue
         role = fault.target.rpartition(".")[2]
-        if fault.kind in _FAILOVER_CAUSES and role in LEADING_ROLES:
+        is_graceful = fault.type.scope is FaultScope.NODES_IN_TURN  # The leader may hand over.
+        if fault.node_status and not is_graceful and role in LEADING_ROLES:
             served = successes.find_service_after(fault.start)
             if served is not None and served <= heal_start and is_alone(fault, fault.start, served):
                 failovers.append(served - fault.start)
-        if fault.kind == KILL_KIND:
+        if fault.type is KILL:
             start_commands.append(fault.end - heal_start)
             served = successes.find_service_after(fault.end)
             if served is not None and is_alone(fault, heal_start, served):

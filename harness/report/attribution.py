@@ -31,7 +31,7 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
 )
 from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
-from weaklink.nemesis.catalog import find_fault_kind
+from weaklink.nemesis.catalog import FILL_DISK, FaultType
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 SYSTEM = "system"
@@ -56,16 +56,6 @@ _EXHAUSTION_IN_OUTPUT = re.compile(
     r"address already in use|port \d+.* is in use",
     re.IGNORECASE,
 )
-# Faults that many correct systems do not claim to tolerate.
-_SEVERE_FAULTS = {
-    "bump-clock": "moves clocks",
-    "strobe-clock": "moves clocks",
-    "corrupt": "damages files",
-    "corrupt-file": "damages files",
-    "io-error": "injects I/O errors",
-    "lose-unsynced": "drops unsynced writes",
-    "torn-write": "tears writes",
-}
 _CONTRADICTION = "The responses that clients received contradict each other."
 _STRICT_DIRECTORIES_CAVEAT = (
     " A power failure undid changes in directories that were not synced. POSIX allows that, but "
@@ -179,14 +169,14 @@ def attribute_verdict(
 
     crash_time = find_crash_time(outcome.findings)
     applied_faults = {
-        event.f
+        event.type
         for event in nemesis_events(history)
         if event.state == "installed" and (crash_time is None or event.invoked_at <= crash_time)
     }
     if (
         check_name == "node-crashes"
         and _has_resource_exhaustion(outcome)
-        and "fill-disk" not in applied_faults
+        and FILL_DISK not in applied_faults
     ):
         return FailureAttribution(
             MACHINE, "A node ran out of a resource, and no injected fault explains that."
@@ -218,10 +208,10 @@ def attribute_verdict(
     return FailureAttribution(SYSTEM, reason + _describe_fault_caveats(applied_faults, note_codes))
 
 
-def _describe_fault_caveats(applied_faults: Set[str], note_codes: Set[str]) -> str:
+def _describe_fault_caveats(applied_faults: Set[FaultType], note_codes: Set[str]) -> str:
     """Return sentences about the faults that a correct system may not tolerate."""
     text = ""
-    if severe_faults := sorted({_SEVERE_FAULTS[f] for f in applied_faults if f in _SEVERE_FAULTS}):
+    if severe_faults := sorted({fault.caveat for fault in applied_faults if fault.caveat}):
         text += (
             f" The plan {' and '.join(severe_faults)}: check that the system is designed to "
             "tolerate that."
@@ -351,11 +341,7 @@ def find_ruled_out_causes(
     verdicts = {
         name: outcome.verdict for name, outcome in outcomes.items() if not outcome.is_disabled
     }
-    fault_starts = [
-        event
-        for event in nemesis_events(history)
-        if (kind := find_fault_kind(event.f)) and event.f in kind.start_ops
-    ]
+    fault_starts = [event for event in nemesis_events(history) if event.is_start]
     if not fault_starts:
         if outcomes:
             yield "No fault was injected."

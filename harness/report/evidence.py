@@ -27,6 +27,7 @@ from weaklink.harness.store.run_evidence import FaultCount, RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome
 from weaklink.harness.store.signature import normalize_message
 from weaklink.nemesis.actions import MAINTENANCE
+from weaklink.nemesis.catalog import PACKET, PARTITION, AdminRequest, FaultScope, get_fault_type
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     NemesisEvent,
@@ -39,8 +40,6 @@ MAX_BRIEF_OPERATIONS = 5
 MAX_BRIEF_FAULTS = 10
 MAX_BRIEF_WIDTH = 100
 MAX_BRIEF_ROLE_LINES = 4
-_TASK_OPS = ("start-maintenance", "backup")  # Their report has a reason only if a task has failed.
-_CHANGE_OPS = ("start-transfer", "shrink")  # These are also skipped when they would be unsafe.
 
 
 def collect_evidence(
@@ -113,7 +112,7 @@ def _describe_failed_attempts(plan: Plan, history: History) -> dict[str, str]:
 
     attempts: dict[str, list[NemesisEvent]] = {}
     for event in nemesis_events(history):
-        if event.f in (*_TASK_OPS, *_CHANGE_OPS):
+        if event.is_start and event.type.request is not AdminRequest.NONE:
             name = MAINTENANCE if get_task(event) else event.package or event.name
             attempts.setdefault(name, []).append(event)
     warnings = {}
@@ -121,7 +120,7 @@ def _describe_failed_attempts(plan: Plan, history: History) -> dict[str, str]:
         failed = [
             event
             for event in events
-            if event.is_unconfirmed or (event.reason and event.f in _TASK_OPS)
+            if event.is_unconfirmed or (event.reason and event.type.request is AdminRequest.TASK)
         ]
         if not failed:
             continue
@@ -153,8 +152,7 @@ def _count_faults(
     links = {
         package: _describe_links(spec.options)
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
-        if spec.name in ("partition", "packet", "slow", "http", "reset")
-        and spec.options.get("links")
+        if get_fault_type(spec.name).scope is FaultScope.LINKS and spec.options.get("links")
     }
     services = plan.system.options.get("services", ()) if plan.system.name == SERVICES else ()
 
@@ -192,7 +190,8 @@ def _describe_links(options: Mapping[str, Any]) -> str:
 
 def _describe_affected(fault: FaultInterval, node_kinds: Mapping[str, str]) -> str:
     kinds = {node: node_kinds.get(node.rstrip(digits)) for node in fault.nodes}
-    if fault.kind not in ("partition", "packet", "clock") and not fault.groups:
+    has_detail = fault.type in (PARTITION, PACKET) or fault.type.moves_clocks
+    if not (has_detail or fault.groups):
         return "+".join(f"{node} ({kind})" if kind else node for node, kind in kinds.items())
     detail = fault.detail.replace(": ", " with ")  # As in "n1 with loss 10%".
     remarks = ", ".join(f"{node} is a {kind}" for node, kind in kinds.items() if kind)

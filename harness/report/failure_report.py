@@ -91,8 +91,8 @@ from weaklink.harness.store.run_result import (
     format_headline,
     primary_failures,
 )
+from weaklink.nemesis.catalog import NodeEffect
 from weaklink.nemesis.recorded.intervals import (
-    NODE_STATUS_BY_FAULT,
     FaultInterval,
     find_fault_intervals,
     unavailable_nodes,
@@ -584,7 +584,7 @@ def _build_cluster_state(
         and not _is_pause_ended_by_kill(fault, faults, start)
     ]
     for fault in active_faults:
-        if NODE_STATUS_BY_FAULT.get(fault.f) == "down" and (fault.end > end or not fault.ended):
+        if fault.type.node_effect is NodeEffect.DOWN and (fault.end > end or not fault.ended):
             for node in fault.nodes:
                 roles.pop(node, None)
 
@@ -596,7 +596,7 @@ def _build_cluster_state(
         term = report[1] if len(report) > 1 else None
         peers = [name for name in names if name.rstrip("0123456789") == node.rstrip("0123456789")]
         node_faults = tuple(
-            NODE_STATUS_BY_FAULT.get(fault.f, fault.name)
+            fault.node_status or fault.name
             for fault in active_faults
             if node in unavailable_nodes(fault, peers)
         )
@@ -616,12 +616,11 @@ def _is_pause_ended_by_kill(
 ) -> bool:
     """Return whether `pause` is a pause fault whose nodes were all killed by `time`."""
     kills = (
-        f
-        for f in faults
-        if NODE_STATUS_BY_FAULT.get(f.f) == "down" and pause.start < f.start <= time
+        f for f in faults if f.type.node_effect is NodeEffect.DOWN and pause.start < f.start <= time
     )
     killed = {node for kill in kills for node in kill.nodes}
-    return pause.f == "pause" and bool(pause.nodes) and killed.issuperset(pause.nodes)
+    is_pause = pause.type.node_effect is NodeEffect.PAUSED
+    return is_pause and bool(pause.nodes) and killed.issuperset(pause.nodes)
 
 
 def _summarize_errors(history: History) -> tuple[str, ...]:

@@ -82,10 +82,9 @@ def build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str
     `outages` maps the times of events to descriptions of the outages that followed.
     """
     kind = find_fault_kind(event.f)
-    is_start = kind is not None and event.f in kind.start_ops
     if event.state in ("installed", "healed"):
         css_class = "good"
-    elif event.state == "skipped" and is_start:  # A skipped end operation is harmless.
+    elif event.state == "skipped" and event.is_start:  # A skipped end operation is harmless.
         css_class = "bad"
     else:
         css_class = ""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.catalog import DataEffect
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
 
@@ -39,7 +39,9 @@ class DamagedNodes:
             DamagePeriod(node, time, find_end(node, time))
             for time, event in events
             for node in event.nodes
-            if event.f == CORRUPT_FILE and node in event.evidence
+            if event.is_start
+            and event.type.data_effect is DataEffect.DAMAGES
+            and node in event.evidence
         ]
 
     def list_at(self, time: Nanos = sys.maxsize) -> set[NodeId]:

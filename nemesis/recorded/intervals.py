@@ -18,9 +18,12 @@ from weaklink.nemesis.actions import KILL_POINT, FaultReport
 from weaklink.nemesis.catalog import (
     CUSTOM,
     IMPORTED,
+    KILL,
+    STEP,
     FaultDuration,
     FaultKind,
     FaultType,
+    NodeEffect,
     find_fault_kind,
     find_recorded_type,
     get_fault_name,
@@ -31,11 +34,16 @@ from weaklink.nemesis.recorded.imported import (
     pair_other_faults,
 )
 
-KILL_KIND = "kill"
 EPOCH_KIND = "epoch"  # Not a fault: an interval with a given leader, or head and tail.
 LEADING_ROLES = ("leader", "head", "tail")  # The roles that an epoch's label names.
 # The roles of replicas. Managers are excluded.
 NODE_ROLES = frozenset({*LEADING_ROLES, "middle", "follower", "candidate", "spare"})
+# The words for a node that cannot serve, from the least to the most severe.
+_NODE_STATUSES = {
+    NodeEffect.ISOLATED: "isolated",
+    NodeEffect.PAUSED: "paused",
+    NodeEffect.DOWN: "down",
+}
 
 
 class NemesisEvent(Struct, frozen=True):
@@ -97,6 +105,11 @@ class NemesisEvent(Struct, frozen=True):
         return find_recorded_type(self.f, self.package)
 
     @property
+    def is_start(self) -> bool:
+        """Whether the operation starts a fault of the catalog."""
+        return self.f == self.type.start_op
+
+    @property
     def lateness(self) -> str:
         """A phrase that says how late the operation was and why, or "" if it was on time."""
         cause = f"the fault {self.delayed_by}" if self.delayed_by else "its previous injection"
@@ -152,6 +165,11 @@ class FaultInterval(Struct, frozen=True):
         return fault if self.f == fault.start_op else IMPORTED  # Jepsen's `start` ends no kill.
 
     @property
+    def node_status(self) -> str:
+        """Why the fault's nodes cannot serve: "isolated", "paused" or "down". Otherwise ""."""
+        return _NODE_STATUSES.get(self.type.node_effect, "")
+
+    @property
     def onset(self) -> Nanos:
         """The earliest time at which the fault may have had an effect."""
         return self.start if self.invoked_at is None else min(self.start, self.invoked_at)
@@ -164,7 +182,7 @@ class FaultInterval(Struct, frozen=True):
     @property
     def effect_end(self) -> Nanos:
         """The time until which operations test the fault. A permanent change has no such limit."""
-        if self.kind in ("transfer", "maintenance"):  # They take a moment, and need no heal.
+        if self.type.duration is FaultDuration.INSTANT:
             return self.end + SECOND
         return sys.maxsize if self.is_permanent else self.end
 
@@ -217,7 +235,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     evidence = report.get("evidence")
     remaining = report.get("remaining")
     request = invocation.value if isinstance(invocation.value, dict) else {}
-    is_step = invocation.f == "start-step"
+    is_step = invocation.f == STEP.start_op
     delays = []
     if "package" in request:
         delays.append(request.get("delay"))
@@ -346,16 +364,12 @@ def _make_unhealed_interval(
     return replace(applied, start=event.invoked_at, is_permanent=True)
 
 
-# These may disturb the system although they report that the fault was not applied. For example, a
-# node is stopped and then fails to start in its new version, or a removal times out.
-_DISTURBING_ATTEMPTS = frozenset({"upgrade", "shrink", "start-move", "corrupt"})
-
-
 def is_disturbing(event: NemesisEvent) -> bool:
     """Return whether a nemesis operation may have acted on the system."""
     if find_fault_kind(event.f) is None:
         return False
-    return event.state != "skipped" or event.is_unconfirmed or event.f in _DISTURBING_ATTEMPTS
+    is_attempt = event.is_start and event.type.disturbs_if_skipped
+    return event.state != "skipped" or event.is_unconfirmed or is_attempt
 
 
 def find_fault_attempts(history: History) -> list[FaultInterval]:
@@ -406,7 +420,7 @@ def _make_fault_interval(
         event.nodes,
     )
     label = f"{interval.name} {event.description}".strip()
-    if interval.kind in ("step", CUSTOM.kind):  # Its description is a whole phrase.
+    if interval.kind in (STEP.kind, CUSTOM.kind):  # Its description is a whole phrase.
         label = event.description or label
     short_label = " ".join((interval.name, *event.nodes))
     return replace(
@@ -424,7 +438,7 @@ def _make_fault_interval(
 class QuorumLoss(Struct, frozen=True):
     """A period in which no majority of the nodes was up and connected.
 
-    `unavailable` maps each unavailable node to its status in NODE_STATUS_BY_FAULT.
+    `unavailable` maps each unavailable node to its `node_status`.
     """
 
     start: Nanos
@@ -434,7 +448,7 @@ class QuorumLoss(Struct, frozen=True):
     @property
     def description(self) -> str:
         """The unavailable nodes as a phrase, such as "n1 was down and n3 was paused"."""
-        statuses = reversed(NODE_STATUS_BY_FAULT.values())
+        statuses = reversed(_NODE_STATUSES.values())
         nodes_by_status = {
             status: [n for n in sorted(self.unavailable) if self.unavailable[n] == status]
             for status in statuses
@@ -446,31 +460,18 @@ class QuorumLoss(Struct, frozen=True):
         )
 
 
-NODE_STATUS_BY_FAULT = {  # The status of the affected nodes, by start operation.
-    "start-partition": "isolated",
-    "pause": "paused",
-    "kill": "down",
-    "lose-unsynced": "down",
-    "torn-write": "down",
-    "corrupt": "down",
-    "corrupt-file": "down",
-}
-
-
 def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) -> list[QuorumLoss]:
     """Return the periods in which faults left no majority of `nodes`, in time order."""
-    affected = [
-        (fault, unavailable_nodes(fault, nodes))
-        for fault in faults
-        if fault.f in NODE_STATUS_BY_FAULT
-    ]
+    affected = [(fault, unavailable_nodes(fault, nodes)) for fault in faults if fault.node_status]
     # Later entries win, so a node that is both down and partitioned counts as down.
-    affected.sort(key=lambda fault_nodes: list(NODE_STATUS_BY_FAULT).index(fault_nodes[0].f))
+    affected.sort(
+        key=lambda fault_nodes: list(_NODE_STATUSES).index(fault_nodes[0].type.node_effect)
+    )
     losses: list[QuorumLoss] = []
     boundaries = {time for fault, _ in affected for time in (fault.start, fault.end)}
     for start, end in pairwise(sorted(boundaries)):
         unavailable = {
-            node: NODE_STATUS_BY_FAULT[fault.f]
+            node: fault.node_status
             for fault, fault_nodes in affected
             if fault.start <= start and fault.end >= end
             for node in fault_nodes
@@ -496,7 +497,7 @@ def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
         minorities = [group for group in groups if 2 * (len(group) + ungrouped) <= len(nodes)]
         return [node for group in minorities for node in group]
     targets = [node for node in nodes if node in fault.nodes]
-    if fault.f == "start-partition" and 2 * len(targets) > len(nodes):
+    if fault.type.node_effect is NodeEffect.ISOLATED and 2 * len(targets) > len(nodes):
         return [node for node in nodes if node not in targets]
     return targets
 
@@ -546,7 +547,7 @@ def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> l
     downtimes = [
         fault
         for fault in find_fault_intervals(history)
-        if NODE_STATUS_BY_FAULT.get(fault.f) == "down"
+        if fault.type.node_effect is NodeEffect.DOWN
     ]
     times = {op.time for op, _ in roles} | {
         time for downtime in downtimes for time in (downtime.start, downtime.end)
@@ -666,7 +667,7 @@ def format_fault_context(
     restarts = [
         fault
         for fault in intervals
-        if fault.kind == KILL_KIND and fault.ended and since < fault.end <= end
+        if fault.kind == KILL.kind and fault.ended and since < fault.end <= end
     ]
     restart = max(restarts, key=lambda fault: fault.end, default=None)
     new_epochs = [
@@ -720,7 +721,7 @@ def _describe_fault_start(fault: FaultInterval, now: Nanos) -> tuple[Nanos, str]
     """Return when a fault began, as seen at `now`, and a phrase for that moment."""
     if now < fault.start:
         return fault.onset, f"the request for {fault.label}"
-    if fault.kind in (KILL_KIND, "step", CUSTOM.kind):  # These labels name a moment already.
+    if fault.kind in (KILL.kind, STEP.kind, CUSTOM.kind):  # These labels name a moment already.
         return fault.start, fault.label
     return fault.start, f"the start of {fault.label}"
 

@@ -46,11 +46,8 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.store.node_logs import LogLine
 from weaklink.nemesis.actions import CLIENTS
-from weaklink.nemesis.recorded.intervals import (
-    NODE_STATUS_BY_FAULT,
-    FaultInterval,
-    find_fault_intervals,
-)
+from weaklink.nemesis.catalog import STEP
+from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 
 MAX_MESSAGES = 16
 MAX_LOG_LINES = 12
@@ -117,7 +114,7 @@ def follow_step_fault(result: CheckResult, history: History) -> ItemSequence | N
     This stands in for the sequence of an item when the failure, such as a wrong sum, names none.
     A result with an anomaly has a better plot, and gets no sequence.
     """
-    faults = [fault for fault in find_fault_intervals(history) if fault.f == "start-step"]
+    faults = [fault for fault in find_fault_intervals(history) if fault.type is STEP]
     earlier = [call for call in history.calls if faults and call.invoke.time <= faults[-1].start]
     if not earlier or result.anomalies:
         return None
@@ -352,6 +349,6 @@ def _select_faults(
 def _describe_fault(fault: FaultInterval) -> Iterator[SequenceStep]:
     yield SequenceStep(fault.start, SequenceStepKind.FAULT, fault.nodes, fault.label)
     if fault.ended:
-        verb = {"down": "restarted", "paused": "resumed"}.get(NODE_STATUS_BY_FAULT.get(fault.f, ""))
+        verb = {"down": "restarted", "paused": "resumed"}.get(fault.node_status)
         text = f"{' '.join(fault.nodes)} {verb}" if verb else f"end of the {fault.name} fault"
         yield SequenceStep(fault.end, SequenceStepKind.HEAL, fault.nodes, text)

@@ -13,14 +13,9 @@ from weaklink.apps.services.report.sequence_format import (
 )
 from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
 from weaklink.harness.report.plots import canvas
-from weaklink.harness.report.plots.palette import (
-    GRID_COLOR,
-    MUTED_COLOR,
-    RED,
-    TEXT_COLOR,
-    get_fault_color,
-)
+from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.catalog import KILL
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -144,7 +139,7 @@ def _draw_row(axes: Axes, row: _Row, top: float, xs: Mapping[str, float]) -> Non
     else:
         width = max((canvas.measure_text(line, FONT_SIZE) for line in row.lines), default=0)
         span = (LEFT, _RIGHT) if _spans_diagram(step) else (row.x - 6, row.x + width + 6)
-        fills = {kinds.FAULT: get_fault_color("kill"), kinds.HEAL: HEAL_BACKGROUND}
+        fills = {kinds.FAULT: KILL.color, kinds.HEAL: HEAL_BACKGROUND}
         fill = (fills | {kinds.VIOLATION: RED}).get(step.kind, LOG_BACKGROUND)
         axes.fill_between(span, top, top + row.height, color=fill, lw=0)
 

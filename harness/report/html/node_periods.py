@@ -15,12 +15,7 @@ from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
-from weaklink.nemesis.recorded.intervals import (
-    NODE_STATUS_BY_FAULT,
-    FaultInterval,
-    nemesis_events,
-    unavailable_nodes,
-)
+from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events, unavailable_nodes
 
 DOWN = "down"
 PAUSED = "paused"
@@ -152,8 +147,7 @@ def _set_effective_ends(faults: Sequence[FaultInterval], run_end: Nanos) -> list
 
 
 def _get_status(fault: FaultInterval) -> str:
-    status = NODE_STATUS_BY_FAULT.get(fault.f, "")
-    return status if status in (DOWN, PAUSED) else sanitize_line(fault.name)
+    return fault.node_status if fault.node_status in (DOWN, PAUSED) else sanitize_line(fault.name)
 
 
 def _parse_role(report: Op) -> tuple[str, int]:

@@ -64,6 +64,7 @@ from weaklink.harness.report.plots.transaction_graph import TransactionGraphPane
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
 from weaklink.harness.report.proof_text import format_violated_level
 from weaklink.harness.store.run_result import capitalize_sentence
+from weaklink.nemesis.catalog import PAUSE
 from weaklink.nemesis.recorded.intervals import EPOCH_KIND, FaultInterval, exclude_epochs
 
 WIDTH = 1008.0  # In points; 1400 pixels.
@@ -86,7 +87,7 @@ _OP_FONT = Font(9.5, "black", "bold")
 _CONTEXT_FONT = Font(8.5)
 _EVENT_COLOR = MARK_COLORS[WATCH_EVENT_MARK]
 _FAULT_TINT = "#FAF3DC"
-_PERIOD_STYLE = ShapeStyle(get_fault_color("pause"))
+_PERIOD_STYLE = ShapeStyle(PAUSE.color)
 _LOG_ENTRY_STYLE = ShapeStyle("#F1F3F5", MUTED_COLOR, 0.8)
 _OUTCOME_MEANINGS = {
     OK: "succeeded (✓), or returned a value (→)",

@@ -14,6 +14,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F
 from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
 from weaklink.harness.report.plots.palette import MUTED_COLOR, get_fault_color
+from weaklink.nemesis.catalog import MEMBERSHIP
 from weaklink.nemesis.recorded import intervals as fault_intervals
 from weaklink.nemesis.recorded.intervals import FaultInterval, NemesisEvent, exclude_epochs
 
@@ -76,7 +77,7 @@ def list_fault_bands(history: History) -> list[FaultInterval]:
     request_times = {
         (event.f, event.package, event.completed_at): event.invoked_at
         for event in fault_intervals.nemesis_events(history)
-        if event.f == "shrink"
+        if event.f == MEMBERSHIP.start_op
     }
     bands = (
         replace(

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from weaklink.harness.analysis.event_coverage import STOPPING_FAULTS, AimedFault, RoleHistory
+from weaklink.harness.analysis.event_coverage import AimedFault, RoleHistory
 from weaklink.harness.contracts.system import StateMachineSystem, System
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
-from weaklink.nemesis.catalog import get_declared_name
+from weaklink.nemesis.catalog import NodeEffect, get_declared_name
 from weaklink.nemesis.recorded.intervals import FaultInterval
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import normalize_trigger, parse_triggers
@@ -28,7 +28,9 @@ def find_trigger_hits(
     names = {
         package: get_declared_name(entry.name, entry.options) for package, entry in entries.items()
     }
-    stops = [fault for fault in faults if names.get(fault.package or fault.kind) in STOPPING_FAULTS]
+    stops = [
+        fault for fault in faults if fault.type.node_effect in (NodeEffect.DOWN, NodeEffect.ABSENT)
+    ]
     roles = RoleHistory(history, stops, system)
 
     hits = set()
