@@ -298,7 +298,7 @@ class PowerFailure(Struct, frozen=True, tag=True):
 
     Attributes:
         node: The node that loses power.
-        torn: Whether to keep a prefix of the unsynced data that ends in the middle of a record.
+        torn: Whether to keep a part of the unsynced data, as a write that was interrupted does.
     """
 
     node: NodeId

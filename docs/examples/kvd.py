@@ -32,7 +32,7 @@ log = Path(options.data, "log")
 lock = threading.Lock()
 store: dict[str, object] = {}
 if log.exists():
-    complete, end, _ = log.read_text().rpartition("\n")  # Drop a torn last line.
+    complete, end, _ = log.read_text().split("\0")[0].rpartition("\n")  # Drop a torn end.
     os.truncate(log, len(complete + end))
     for line in complete.splitlines():
         key, value = json.loads(line)

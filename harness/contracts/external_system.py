@@ -281,6 +281,8 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
         members_remove_themselves: Whether only a running node can be removed from the cluster.
         syncs_directories: Whether the nodes are meant to sync their directories as POSIX requires.
             If so, `fuzz` sets the driver option `strict_directories` in some runs.
+        needs_ordered_writes: Whether the nodes are meant to recover only from a torn write that
+            keeps a prefix. If so, every run behaves as with the driver option `ordered_writes`.
     """
 
     reads_anywhere: bool = False
@@ -293,6 +295,7 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
     features: tuple[Feature, ...] = ()
     members_remove_themselves: bool = False
     syncs_directories: bool = False
+    needs_ordered_writes: bool = False
 
 
 class NodeSettings(Struct, frozen=True, kw_only=True):

@@ -125,7 +125,7 @@ def make_lose_unsynced_nemesis() -> ProcessNemesis:
 
 
 def make_torn_write_nemesis() -> ProcessNemesis:
-    """Return a nemesis that kills nodes and truncates their unsynced writes mid-record."""
+    """Return a nemesis that kills nodes and keeps only a part of their unsynced writes."""
     return ProcessNemesis(
         "disk", "torn-write", lambda node: PowerFailure(node, torn=True), StartNode, "torn"
     )
@@ -335,11 +335,11 @@ def lose_unsynced_fault(options: LoseUnsyncedOptions) -> FaultDefinition:
 
 
 class TornWriteOptions(TargetedOptions):
-    """Kill nodes and keep a torn prefix of their unsynced writes."""
+    """Kill nodes and keep only a part of their unsynced writes."""
 
 
 def torn_write_fault(options: TornWriteOptions) -> FaultDefinition:
-    """Define the `torn-write` fault, which kills nodes and truncates a write mid-record."""
+    """Define the `torn-write` fault, which kills nodes in the middle of a write."""
     return FaultDefinition(make_torn_write_nemesis(), "torn-write", HEAL_DISK)
 
 

@@ -148,7 +148,9 @@ class ExternalCluster(LiveCluster):
         self.system = system
         self.network = self._create_network()
         self._clocks = self._clocks_class(config.nemesis)
-        self._disks = self._disks_class(config.nemesis, options)
+        self._disks = self._disks_class(
+            config.nemesis, options, needs_ordered_writes=system.capabilities.needs_ordered_writes
+        )
         self._adapter_failures = AdapterFailures()
         self._launcher = self._launcher_class(
             config,

@@ -57,6 +57,8 @@ class LiveOptions(SshOptions):
             ready, so that a power failure does not lose what they wrote during their first start.
         strict_directories: Whether a power failure of an external program also undoes the
             creations, renames and deletions in directories that it has not synced, as POSIX allows.
+        ordered_writes: Whether a torn write of an external program keeps only a prefix of a file's
+            unsynced changes, and never a later page without an earlier one.
         record_file_events: Whether a live run lists the files that external programs sync, rename,
             create and delete in `file-events.jsonl`. It is ignored where that is not possible.
         network: The IPv4 network from which network namespaces take a free /24.
@@ -69,6 +71,7 @@ class LiveOptions(SshOptions):
     disk_backend: DiskBackend = DiskBackend.AUTO
     sync_after_setup: bool = True
     strict_directories: bool = False
+    ordered_writes: bool = False
     record_file_events: bool = False
     network: NetworkCidr = DEFAULT_NETWORK
 

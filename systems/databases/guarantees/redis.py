@@ -123,5 +123,6 @@ def declare_redis(
         guarantees=_GUARANTEES,
         cluster_sizes=(1, 2, 3),
         syncs_directories=True,
+        needs_ordered_writes=True,  # After a gap in the log, an operator runs `redis-check-aof`.
         safe_settings=settings,
     )

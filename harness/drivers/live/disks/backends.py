@@ -58,11 +58,14 @@ DISK_ACTIONS = frozenset({PowerFailure, SlowDisk, FillDisk, FailDiskCalls})
 class ExternalDisks:
     """The disks of one run's nodes. `backend` is a key of BACKEND_MODULES, or "" for none."""
 
-    def __init__(self, nemesis: Nemesis, options: LiveOptions) -> None:
+    def __init__(
+        self, nemesis: Nemesis, options: LiveOptions, *, needs_ordered_writes: bool = False
+    ) -> None:
         self.backend = ""
         self._disk_actions = nemesis.required_actions & DISK_ACTIONS
         self._requested_backend = options.disk_backend
         self._is_strict = options.strict_directories and PowerFailure in self._disk_actions
+        self._reorders_pages = not (options.ordered_writes or needs_ordered_writes)
         self._undone_changes: dict[NodeId, list[Sequence[str]]] = {}  # Of each power failure.
         self._fuse_processes: dict[NodeId, ProcessHandle] = {}
         # Nodes whose hosts already have commands to clean up the disk when the run ends.
@@ -208,18 +211,19 @@ class ExternalDisks:
     ) -> dict[str, int]:
         """Discard the unsynced writes of a node that is down, as a power failure would.
 
-        If `torn` is true, the first part of each file's unsynced changes survives. `fraction` (0 to
-        1) selects how much survives.
+        If `torn` is true, a part of each file's unsynced changes survives. `fraction` (0 to 1)
+        selects which.
 
         Returns:
-            Counts by name. "lost" is the number of files that lost data, and "bytes" is the amount
-                lost. "torn" and "synced" count the partly written and the fully synced files, and
-                "undone" the changes to directories. These three are omitted if zero.
+            The counts of `apply_power_loss`, with "lost" in place of "files". If changes to
+                directories were undone, "undone" counts them.
         """
         if self.backend == DiskBackend.FUSE:
             await self._unmount(member)
         discard = BACKEND_MODULES[self.backend].discard_unsynced
-        lost: dict[str, Any] = await member.host.call(discard, member.directory, torn, fraction)
+        lost: dict[str, Any] = await member.host.call(
+            discard, member.directory, torn, fraction, self._reorders_pages
+        )
         if self.backend == DiskBackend.FUSE:  # A wipe or a restore may precede the next start.
             await self._mount_fuse(member)
         if undone := lost.get("undone"):

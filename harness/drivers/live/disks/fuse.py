@@ -116,11 +116,12 @@ def is_mounted(node_dir: str) -> bool:
 
 
 @slow_call
-def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, Any]:
+def discard_unsynced(
+    node_dir: str, torn: bool = False, fraction: float = 0.0, reorders_pages: bool = False
+) -> dict[str, Any]:
     """Revert the files of a node that is down to their last synced contents.
 
-    If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
-    selects how much.
+    If `torn`, a part of each file's unsynced changes survives. See `apply_power_loss`.
 
     Returns:
         The numbers of "files" and "bytes" that were lost; see `apply_power_loss`. If changes to
@@ -136,7 +137,7 @@ def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -
     current_dir = Path(node_dir) / WORK_DIR
     synced_dir = Path(node_dir) / SYNCED_DIR
     log_dir = Path(node_dir) / LOG_DIR
-    lost: dict[str, Any] = apply_power_loss(current_dir, synced_dir, torn, fraction)
+    lost: dict[str, Any] = apply_power_loss(current_dir, synced_dir, torn, fraction, reorders_pages)
     if log_dir.exists():
         if undone := undo_unsynced_changes(synced_dir, log_dir, torn, fraction):
             lost["undone"] = undone

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from math import ceil
 from pathlib import Path
+from random import Random
 
 from weaklink.harness.drivers.live.disks.sparse_files import (
     CHUNK_BYTES,
@@ -21,11 +22,16 @@ from weaklink.harness.drivers.live.disks.sparse_files import (
 )
 
 SECTOR_BYTES = 512  # The unit that a disk writes atomically.
+PAGE_BYTES = 4096  # The unit that the operating system writes back, in any order.
 EMPTY_FILE = Path(os.devnull)
 
 
 def apply_power_loss(
-    current_dir: Path, synced_dir: Path, torn: bool = False, fraction: float = 0.0
+    current_dir: Path,
+    synced_dir: Path,
+    torn: bool = False,
+    fraction: float = 0.0,
+    reorders_pages: bool = False,
 ) -> dict[str, int]:
     """Simulate a power failure on a node's files, and count the data that is lost.
 
@@ -37,14 +43,17 @@ def apply_power_loss(
         synced_dir: The same files without their unsynced changes.
         torn: Whether to simulate torn writes. A file's unsynced changes then survive up to a sector
             boundary inside the changes.
-        fraction: A number in [0, 1) that selects the sector boundary.
+        fraction: A number in [0, 1) that selects what survives.
+        reorders_pages: Whether half of the torn files keep a later page without an earlier one
+            instead.
 
     Returns:
         Counts by name. "files" counts the files that lose data, and "bytes" is how much they shrink
-            in total. "torn" counts the torn files, and "synced" counts the non-empty files that
-            were fully synced. The last two are omitted if zero.
+            in total. "torn" counts the torn files, and "reordered" those of them that kept a page
+            out of order. "synced" counts the non-empty files that were fully synced. The last three
+            are omitted if zero.
     """
-    lost_files = lost_bytes = torn_files = synced_files = 0
+    lost_files = lost_bytes = torn_files = reordered_files = synced_files = 0
     current_names = list_regular_files(current_dir)
     synced_names = list_regular_files(synced_dir)
     for name in current_names | synced_names:
@@ -58,12 +67,21 @@ def apply_power_loss(
         # The files differ only in trailing zeros, such as preallocated space.
         if not any(_iter_changes(current_path, synced_path)):
             continue
-        if torn and synced_path != EMPTY_FILE and _tear_file(current_path, synced_path, fraction):
-            torn_files += 1
+        if torn and synced_path != EMPTY_FILE:
+            rng = Random(f"{fraction} {name}")
+            if (
+                reorders_pages
+                and rng.random() < 0.5
+                and _skip_pages(current_path, synced_path, rng)
+            ):
+                reordered_files += 1
+                torn_files += 1
+            elif _tear_file(current_path, synced_path, fraction):
+                torn_files += 1
         lost_files += 1
         lost_bytes += max(0, current_path.stat().st_size - synced_path.stat().st_size)
 
-    extra = {"torn": torn_files, "synced": synced_files}
+    extra = {"torn": torn_files, "reordered": reordered_files, "synced": synced_files}
     return {
         "files": lost_files,
         "bytes": lost_bytes,
@@ -166,6 +184,35 @@ def _tear_file(current: Path, synced: Path, fraction: float) -> bool:
                 break
             file.seek(offset)
             file.write(new[: boundary - offset])
+    return True
+
+
+def _skip_pages(current: Path, synced: Path, rng: Random) -> bool:
+    """Apply a file's last changed page to its synced copy, and some but not all of the others.
+
+    Returns False, and applies nothing, if only one page has changed, or if the file may have been
+    truncated. A file system does not mix the pages from before and after a truncation.
+    """
+    size = current.stat().st_size
+    synced_size = synced.stat().st_size
+    pages = set()
+    replaces_data = False
+    for offset, new, old in _iter_changes(current, synced):
+        for start in range(0, len(new), SECTOR_BYTES):
+            new_sector = new[start : start + SECTOR_BYTES]
+            old_sector = old[start : start + SECTOR_BYTES]
+            if new_sector != old_sector:
+                pages.add((offset + start) // PAGE_BYTES)
+                replaces_data |= not new_sector.startswith(old_sector.rstrip(b"\0"))
+    if len(pages) < 2 or size < synced_size or (size > synced_size and replaces_data):
+        return False
+
+    *earlier, last = sorted(pages)
+    kept = rng.sample(earlier, rng.randrange(len(earlier)))
+    with current.open("rb") as source, synced.open("r+b") as target:
+        for page in (*kept, last):
+            target.seek(page * PAGE_BYTES)
+            target.write(os.pread(source.fileno(), PAGE_BYTES, page * PAGE_BYTES))
     return True
 
 

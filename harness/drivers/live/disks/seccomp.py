@@ -225,11 +225,12 @@ def is_sync_pending(node_dir: str) -> bool:
 
 
 @slow_call
-def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
+def discard_unsynced(
+    node_dir: str, torn: bool = False, fraction: float = 0.0, reorders_pages: bool = False
+) -> dict[str, int]:
     """Revert the files of a node that is down to their last synced contents.
 
-    If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
-    selects how much.
+    If `torn`, a part of each file's unsynced changes survives. See `apply_power_loss`.
 
     Returns:
         The numbers of "files" and "bytes" that were lost; see `apply_power_loss`.
@@ -252,7 +253,7 @@ def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -
         shutil.copymode(source, target)
 
     shutil.copytree(data_dir, surviving_dir, symlinks=True, copy_function=copy_synced)
-    lost = apply_power_loss(data_dir, surviving_dir, torn, fraction)
+    lost = apply_power_loss(data_dir, surviving_dir, torn, fraction, reorders_pages)
     shutil.rmtree(data_dir)
     surviving_dir.rename(data_dir)
     shutil.rmtree(synced_dir)

@@ -8,19 +8,25 @@ import threading
 from itertools import product
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from tests.support.seeds import Seeds
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, WORK_DIR
 from weaklink.harness.drivers.live.disks import fuse, seccomp
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.disks.power_loss import (
+    PAGE_BYTES,
     SECTOR_BYTES,
     apply_power_loss,
     have_same_contents,
     restore_directory,
 )
 from weaklink.harness.drivers.live.hosts.host import LocalCallMixin
+from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions
+from weaklink.nemesis.faults.disk import make_torn_write_nemesis
 
 
 def make_tree(directory: Path, rng: Random, outside: Path, depth: int = 2) -> None:
@@ -118,6 +124,78 @@ def test_torn_sparse_file_has_a_prefix_of_its_changes(tmp_path: Path, seeds: See
             expected = current[:boundary] + expected[boundary:]
         apply_power_loss(paths[0].parent, paths[1].parent, True, fraction)
         assert paths[1].read_bytes() == expected
+
+
+def tear(directory: Path, synced: bytes, current: bytes, fraction: float) -> tuple[bytes, bool]:
+    """Return what survives of a file, and whether its pages were reordered."""
+    for name, data in (("synced", synced), ("current", current)):
+        write_sparse(directory / name / "file", len(data), {0: data})
+    counts = apply_power_loss(directory / "current", directory / "synced", True, fraction, True)
+    return (directory / "synced/file").read_bytes(), "reordered" in counts
+
+
+def test_torn_file_has_only_whole_sectors_that_were_written(tmp_path: Path, seeds: Seeds) -> None:
+    for seed in seeds(60):
+        rng = Random(seed)
+        synced = rng.randbytes(rng.randrange(30_000))
+        current = bytearray(synced)
+        for _ in range(rng.randrange(1, 3)):
+            offset = rng.choice((len(current), rng.randint(0, len(current))))
+            data = rng.randbytes(rng.randrange(1, 12_000))
+            current[offset : offset + len(data)] = data
+        surviving, _ = tear(tmp_path, synced, bytes(current), rng.random())
+
+        assert len(synced) <= len(surviving) <= len(current)
+        old = synced.ljust(len(surviving), b"\0")
+        for start in range(0, len(surviving), SECTOR_BYTES):
+            sector = slice(start, min(start + SECTOR_BYTES, len(surviving)))
+            assert surviving[sector] in (old[sector], current[sector])
+
+
+@pytest.mark.parametrize(
+    "old",
+    [b"", bytes(3 * PAGE_BYTES), b"o" * 3 * PAGE_BYTES],
+    ids=["appended", "preallocated", "overwritten"],
+)
+def test_later_page_can_survive_without_an_earlier_one(tmp_path: Path, old: bytes) -> None:
+    current = b"n" * 3 * PAGE_BYTES
+    results = [tear(tmp_path, old, current, index / 40) for index in range(40)]
+    kept_pages = {
+        tuple(page for page in range(3) if data[page * PAGE_BYTES] == ord("n"))
+        for data, is_reordered in results
+        if is_reordered
+    }
+    assert kept_pages == {(2,), (0, 2), (1, 2)}
+    assert not all(is_reordered for _, is_reordered in results)
+
+
+@pytest.mark.parametrize(
+    ("synced_size", "size"), [(0, PAGE_BYTES), (20_000, 10_000), (10_000, 20_000)]
+)
+def test_single_page_or_rewritten_file_keeps_a_prefix(
+    tmp_path: Path, synced_size: int, size: int
+) -> None:
+    for index in range(10):
+        data, is_reordered = tear(tmp_path, b"o" * synced_size, b"n" * size, index / 10)
+        assert not is_reordered and data.startswith(b"n") and b"n" not in data.lstrip(b"n")
+
+
+@pytest.mark.parametrize(("option", "capability"), list(product((False, True), repeat=2)))
+def test_plan_or_system_can_ask_for_ordered_writes(
+    tmp_path: Path, option: bool, capability: bool
+) -> None:
+    nemesis = make_torn_write_nemesis()
+    options = LiveOptions(ordered_writes=option)
+    disks = ExternalDisks(nemesis, options, needs_ordered_writes=capability)
+    disks.backend = DiskBackend.SYSCALLS
+    member: Any = SimpleNamespace(host=LocalCallMixin(), directory=str(tmp_path))
+    reordered = 0
+    for index in range(10):
+        write_sparse(tmp_path / seccomp.DATA_DIR / "log", 10_000, {0: b"n" * 10_000})
+        (tmp_path / seccomp.SYNCED_DIR).mkdir()
+        counts = asyncio.run(disks.discard_unsynced(member, torn=True, fraction=index / 10))
+        reordered += counts.get("reordered", 0)
+    assert bool(reordered) == (not option and not capability)
 
 
 @pytest.mark.linux
