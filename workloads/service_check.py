@@ -47,6 +47,7 @@ SETTLE_TIME = 2 * SECOND  # An error that lasts this long in the baseline is not
 FINAL_ATTEMPTS = 2
 # Successive leaders may serve in one round, so a node counts only if it served in this many.
 BASELINE_ROUNDS = 3
+BRIEF_ROUNDS = 2  # Between two episodes, the check needs this many rounds, on as many keys.
 
 
 class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
@@ -58,6 +59,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
         max_keys: How many of the workload's keys are checked at most.
         interval: The shortest time between two requests.
         timeout: How long the check waits for the system to serve, or for a write to show.
+        start_timeout: How long it waits for a node that has not served since it was restarted.
     """
 
     nodes: Sequence[NodeId]
@@ -65,6 +67,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     max_keys: int
     interval: Nanos
     timeout: Nanos
+    start_timeout: Nanos = 0
 
 
 class _Round(Struct):
@@ -102,6 +105,7 @@ class ServiceCheck:
     Attributes:
         exempt_nodes: The nodes that need not serve, because they are removed or damaged.
         overwrites_values: Whether the check is incomplete without `write_used_keys`.
+        last_failure: When the last request of a round that failed was sent.
     """
 
     def __init__(
@@ -113,6 +117,8 @@ class ServiceCheck:
     ) -> None:
         self.exempt_nodes: Collection[NodeId] = ()
         self.overwrites_values = sequence.read is not None
+        self.last_failure: Nanos = 0
+        self._starting_nodes: set[NodeId] = set()
         self._runner = runner
         self._sequence = sequence
         self._settings = settings
@@ -153,17 +159,31 @@ class ServiceCheck:
                     return  # The workload will show what is wrong.
                 yield gen.sleep(RETRY_DELAY)
 
-    def await_recovery(self) -> Script[None]:
-        """Repeat the sequence until the system serves, without overwriting the workload's data."""
+    def wind_down(self) -> gen.Generator:
+        """Return the operations that end the workload's unfinished business, such as its locks."""
+        return gen.clients(self._sequence.wind_down)
+
+    def await_recovery(
+        self, starting_nodes: Collection[NodeId], *, is_brief: bool = False
+    ) -> Script[None]:
+        """Repeat the sequence until the system serves, without overwriting the workload's data.
+
+        Args:
+            starting_nodes: The nodes that have not served since they were restarted.
+            is_brief: Whether a few rounds suffice, because the run continues.
+        """
         sequence = self._sequence
+        self._starting_nodes = set(starting_nodes)
         rounds = self._settings.rounds
-        yield gen.clients(sequence.wind_down)
+        used_keys = sequence.list_keys()
+        if is_brief:
+            rounds = BRIEF_ROUNDS
+            used_keys = used_keys[:rounds]
         if sequence.read is None:
-            yield from self._repeat(sequence.run, sequence.list_keys(), rounds)
+            yield from self._repeat(sequence.run, used_keys, rounds)
         elif sequence.create_key is None:
-            yield from self._repeat(sequence.read, sequence.list_keys()[:rounds], rounds)
+            yield from self._repeat(sequence.read, used_keys[:rounds], rounds)
         else:
-            used_keys = sequence.list_keys()
             pairs = [(used_keys[i % len(used_keys)], sequence.create_key()) for i in range(rounds)]
             yield from self._repeat(self._read_used_and_write_new, pairs, rounds)
 
@@ -235,6 +255,7 @@ class ServiceCheck:
         """
         runner = self._runner
         deadline = runner.now + self._settings.timeout + self._sequence.lease
+        start_deadline = runner.now + self._settings.start_timeout
         keys = keys[: self._settings.max_keys]
         turn = streak = relapses = late_failures = 0
         streak_start = runner.now
@@ -258,12 +279,15 @@ class ServiceCheck:
             # The wait for a write that was lost does not show for how long the system was down.
             is_lost = failure.symptom is ServiceSymptom.NO_EFFECT
             failed_at.append(started if is_lost else self._last_sent)
+            self.last_failure = failed_at[-1]
             # A refusal, as at a change of leader, only delays the check. So does its aftermath,
             # such as a lock that could not be released.
             if streak and len(failed_at) == 1 and failure.symptom is not ServiceSymptom.REFUSED:
                 relapses += 1
                 streak = 0
-            if runner.now >= deadline:
+            if runner.now >= (
+                max(deadline, start_deadline) if self._awaits_start(failure) else deadline
+            ):
                 late_failures += 1
             if late_failures == FINAL_ATTEMPTS:
                 break
@@ -275,6 +299,12 @@ class ServiceCheck:
         elif failure.symptom is not ServiceSymptom.NO_EFFECT:
             failure = yield from self._diagnose(failure, run, keys, turn)
         self._report.failure = failure
+
+    def _awaits_start(self, failure: ServiceFailure) -> bool:
+        """Return whether a round may have failed because a node is still loading its data."""
+        if failure.is_partial:
+            return not self._starting_nodes.isdisjoint(failure.nodes)
+        return bool(self._starting_nodes)
 
     def _diagnose(
         self,
@@ -349,6 +379,7 @@ class ServiceCheck:
                 break
             if call.is_ok:
                 result.served.setdefault(operation, set()).add(target)
+                self._starting_nodes.discard(target)
                 return call
             is_excused = result.is_baseline or target in self.exempt_nodes
             if not (is_excused or self._is_refusal(step, call)):

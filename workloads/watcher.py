@@ -12,6 +12,7 @@ from weaklink.harness.client.served import (
     classify_operation,
     classify_outcome,
     identify_error,
+    is_local,
 )
 from weaklink.harness.contracts.service_check import (
     MIN_FAILURES,
@@ -22,9 +23,11 @@ from weaklink.harness.contracts.service_check import (
     ServiceSymptom,
 )
 from weaklink.harness.history.history import History
+from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
+from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
 from weaklink.nemesis.actions import ADD_NODE, REMOVE_NODE
+from weaklink.nemesis.catalog import NodeEffect, find_recorded_type
 from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes
 
 
@@ -37,9 +40,15 @@ class WorkloadWatcher:
     Args:
         report: Has the run's rule, and its refusals.
         operations: The names of the operations that the workload keeps sending.
+
+    Attributes:
+        starting_nodes: The nodes that have not served since a fault restarted them.
+        last_failure: For a workload without a sequence, when it sent the last request that failed.
     """
 
     def __init__(self, report: ServiceReport, operations: Collection[str]) -> None:
+        self.starting_nodes: set[NodeId] = set()
+        self.last_failure: Nanos = 0
         self._report = report
         self._operations = operations
         self._cluster_changes: list[Op] = []
@@ -55,15 +64,25 @@ class WorkloadWatcher:
         """Process the next event of the history."""
         if event.process == NEMESIS or (event.is_client and event.f in (ADD_NODE, REMOVE_NODE)):
             self._cluster_changes.append(replace(event, index=len(self._cluster_changes)))
+        self._track_starts(event)
         if self._report.rule is not RecoveryRule.REPETITION:
             return
         if event.process == NEMESIS:
+            self._is_overtime = False
             self._last_fault = event.time
             self._awaited = {operation: [] for operation in sorted(self._has_succeeded)}
         elif event.type == INVOKE and event.f in self._operations:
             self._pending[event.process] = event
         elif invocation := self._pending.pop(event.process, None):
             self._record_outcome(invocation, event)
+
+    def _track_starts(self, event: Op) -> None:
+        if event.process == NEMESIS and is_fault_report(event):
+            fault = find_recorded_type(event.f, find_package_name(event))
+            if event.value["state"] == "healed" and fault.node_effect is NodeEffect.DOWN:
+                self.starting_nodes.update(event.value.get("targets", ()))
+        elif self.starting_nodes and event.is_client and event.type == OK and not is_local(event):
+            self.starting_nodes.discard(self._report.find_node(event))
 
     def _record_outcome(self, invocation: Op, completion: Op) -> None:
         operation = classify_operation(invocation)
@@ -77,6 +96,8 @@ class WorkloadWatcher:
         elif operation in self._awaited or (outcome.is_failure and not self._is_overtime):
             self._awaited.setdefault(operation, []).append(invocation)
 
+        if outcome.is_failure and operation in self._awaited:
+            self.last_failure = invocation.time
         route = (operation, self._report.find_node(invocation))
         if not outcome.is_failure or self._report.is_refusal(operation, identify_error(completion)):
             self._failing.discard(route)

@@ -89,6 +89,14 @@ class CompareReplicasCommand(Struct, frozen=True, gc=False):
     """
 
 
+class CheckReplicasCommand(Struct, frozen=True, gc=False):
+    """Tells the driver to compare the replicas as it does at the end, and to keep any difference.
+
+    It answers with the "state" observation REPLICAS_SETTLED if they agree. Otherwise their states
+    become the final ones, and it answers REPLICAS_DIFFER, or REPLICAS_BEHIND if one still changes.
+    """
+
+
 class CheckHealthCommand(Struct, frozen=True, gc=False):
     """Tells the live driver to run the health check of each running program once.
 
@@ -101,6 +109,7 @@ REPLICAS_COMPARED = "replicas-compared"
 HEALTH_CHECKED = "health-checked"
 REPLICAS_SETTLED = "replicas-settled"
 REPLICAS_BEHIND = "replicas-behind"
+REPLICAS_DIFFER = "replicas-differ"
 # A "state" observation, repeated while it holds: the node is in a damaged minority, has exited,
 # and is not restarted automatically.
 NODE_LOST = "node-lost"
@@ -112,6 +121,7 @@ DriverCommand = (
     | AwaitReplicasCommand
     | DumpStacksCommand
     | CompareReplicasCommand
+    | CheckReplicasCommand
     | CheckHealthCommand
     | StopCommand
 )

@@ -189,6 +189,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
             can give each operation its own service time.
         reads_anywhere: Whether a read has the same guarantee at every node.
         forwards_reads: Whether a follower must ask the leader before it answers a read.
+        fails_over: Whether the other nodes serve updates while any minority is out.
         supports_relays: Whether traffic between nodes can be routed through the harness, which
             allows network faults on a single host without network namespaces.
         tolerated_faults: The faults under which the system keeps its guarantees, each with its
@@ -221,6 +222,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     carried_operations: Mapping[type, CarriedOperations] = {}
     reads_anywhere: bool = True
     forwards_reads: bool = False
+    fails_over: bool = True
     supports_relays: bool = True
     tolerated_faults: Mapping[str, FaultLimit] = {}
     safe_settings: Mapping[str, SafeValues] = {}

@@ -35,6 +35,7 @@ from weaklink.harness.plan.schema import (
     Plan,
     PlanDocument,
     ScheduledOp,
+    is_episodic,
 )
 from weaklink.harness.plan.secret_variables import collect_file_variables, record_variables
 from weaklink.harness.plan.ssh_target import mask_passwords
@@ -51,6 +52,9 @@ from weaklink.harness.plan.yaml_source import (
 )
 
 PlanSource = Path | Mapping[str, Any]
+# Episodes need so many clients that some are still free to ask a faulty node, while others wait.
+EPISODE_CLIENTS_PER_NODE = 20
+MAX_EPISODE_CLIENTS = 60
 # The keys that affect how a system starts.
 _SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options"}
 _ENVIRONMENT_VALUE = re.compile(
@@ -442,6 +446,10 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             )
             yield OptionError(("nodes",), message, OptionCode.CONFLICT)
         values["nodes"] = count
+
+    if "concurrency" not in values and any(map(is_episodic, values.get("nemesis", ()))):
+        clients = EPISODE_CLIENTS_PER_NODE * values.get("nodes", DEFAULT_NODES)
+        values["concurrency"] = min(clients, MAX_EPISODE_CLIENTS)
 
     if isinstance(values.get("concurrency"), ClientsPerNode):
         clients = values.pop("concurrency") * values.get("nodes", DEFAULT_NODES)

@@ -62,6 +62,8 @@ MAX_CLIENTS = 10_000
 MAX_RUNS = 1_000_000
 MIN_RATE = 0.0001  # Operations per second.
 DEFAULT_RATE = 100.0
+_MAX_STANDARD_FAULTS = 30
+_MAX_FAULT_TIME = 60 * SECOND  # For one fault of an episode, with its failover and recovery.
 UNLIMITED_RATE = math.inf
 MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
@@ -426,7 +428,8 @@ class PlanDocument(Options, kw_only=False):
             time has passed.
         wait_until_ready: Whether the workload and the faults start only once the system serves,
             and each client is connected to its own node. In a `matrix`, the default is true.
-        concurrency: The number of clients, or a number per node such as `2n`.
+        concurrency: The number of clients, or a number per node such as `2n`. With episodes, the
+            default is 20 per node, up to 60.
         rate: Operations per second over all clients, or `unlimited`. The default is 100. It is 20
             for custom operations, and 2,000 for `append` and `rw-register` on a real server.
         burst_on_role_change: How many operations run ten times as fast after a node's role changes.
@@ -654,6 +657,19 @@ class Plan(PlanDocument):
     def has_episodes(self) -> bool:
         """Whether the faults form episodes, which the system's service paces instead of timers."""
         return any(map(is_episodic, self.nemesis))
+
+    @property
+    def has_standard_test(self) -> bool:
+        """Whether `nemesis` has `standard`, which becomes a list of episodes once it is built."""
+        return any(fault.name == STANDARD_TEST for fault in self.nemesis)
+
+    @property
+    def longest_workload_time(self) -> Nanos:
+        """A generous bound on how long the workload runs, for the deadlines of the harness."""
+        if not self.has_episodes:
+            return self.time_limit
+        faults = _MAX_STANDARD_FAULTS if self.has_standard_test else len(self.nemesis)
+        return self.time_limit + faults * self.nodes * (_MAX_FAULT_TIME + self.final_read_delay)
 
     @property
     def expects_violation(self) -> bool:

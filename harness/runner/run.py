@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.checking.accepted_failures import put_new_finding_first
 from weaklink.harness.runner.checking.run_checks import start_checks
@@ -46,6 +47,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         KeyboardInterrupt: After the history so far has been saved.
     """
     start = RunStart(options.started or datetime.now().astimezone(), time.monotonic())
+    if isinstance(runnable, Plan) and runnable.has_standard_test:
+        runnable = build_plan(runnable)  # The saved plan must list the episodes.
     plan = as_plan(runnable)
     saver = RunSaver(plan, options, start.date)
 

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
+from weaklink.harness.runner.building.host_faults import explain_unavailable_fault
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
@@ -95,16 +95,10 @@ def exclude_unavailable_faults(plan: Plan) -> Plan:
             return plan
         excluded = {**plan.fuzz.excluded_faults, IO_ERROR: "A simulation cannot inject them."}
         return replace(plan, fuzz=replace(plan.fuzz, excluded_faults=excluded))
-    from weaklink.harness.runner.doctor import host_probes
-
-    explain = host_probes.explain_unavailable_fault
-    if plan.driver is DriverMode.VM:
-        explain = host_probes.explain_unavailable_guest_fault
-    has_relays = resolved.system.capabilities.supports_relays
     excluded = dict(plan.fuzz.excluded_faults)
     for name in list_searched_faults(resolved):
-        if problem := explain(name, has_relays=has_relays):
-            excluded[name] = f"This machine cannot inject them ({problem}); see `weaklink doctor`."
+        if reason := explain_unavailable_fault(plan, resolved.system, name):
+            excluded[name] = reason
     return replace(plan, fuzz=replace(plan.fuzz, excluded_faults=excluded))
 
 

@@ -155,11 +155,14 @@ class ScheduleOptions(Options):
     """When a fault is injected: at random intervals, at fixed times, or on a trigger.
 
     Attributes:
+        episode: The name of the episode that the fault is part of, in place of a time. Its
+            `duration` then counts from when the other nodes serve without its targets.
         interval: The mean time between a start and a stop, and until the next start. The default
             is the plan's `nemesis_interval`. With a `trigger`, the mean rest between injections.
         at: The time of the first injection, from the start of the run.
-        duration: How long the fault lasts once it is applied. Requires `at`, `every`, `trigger` or
-            `follows`. Without it, a single injection lasts to its `until`, or to the run's end.
+        duration: How long the fault lasts once it is applied. Requires `at`, `every`, `trigger`,
+            `follows` or `episode`. Without it, a single injection lasts to its `until`, or to the
+            run's end, and a fault of an episode lasts a second.
         every: The time between the starts of two injections, and by default until the first.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
             (`joining`) or does something (`{sends: InstallSnapshot}`). `{sends: Ack, targets:
@@ -174,6 +177,7 @@ class ScheduleOptions(Options):
             is injected without one.
     """
 
+    episode: str | UnsetType = UNSET
     interval: PositiveDuration | UnsetType = UNSET
     at: Duration | UnsetType = UNSET
     duration: PositiveDuration | UnsetType = UNSET
@@ -206,8 +210,9 @@ class ScheduleOptions(Options):
         if self.trigger_timeout and not {"follows", "trigger"} <= given:
             message = "requires `follows` and `trigger`"
             yield OptionError(("trigger_timeout",), message, OptionCode.MISSING_KEY)
-        if self.label is not UNSET and not re.fullmatch(r"[\w-]+", self.label):
-            yield OptionError(("label",), "expected only letters, digits, hyphens and underscores")
+        for key, word in (("label", self.label), ("episode", self.episode)):
+            if word is not UNSET and not re.fullmatch(r"[\w-]+", word):
+                yield OptionError((key,), "expected only letters, digits, hyphens and underscores")
         if self.until and self.until <= (self.start_time or self.not_before or 0):
             message = "must be later than the first injection"
             yield OptionError(("until",), message, OptionCode.OUT_OF_RANGE)
@@ -225,7 +230,8 @@ class ScheduleOptions(Options):
     @property
     def is_random(self) -> bool:
         """Whether the fault recurs at random times."""
-        return self.start_time is None and self.trigger is UNSET and self.follows is UNSET
+        waits = self.trigger is not UNSET or self.follows is not UNSET or self.episode is not UNSET
+        return self.start_time is None and not waits
 
     def written_triggers(self) -> Iterator[tuple[OptionPath, str, Mapping[str, Any]]]:
         """Yield each trigger's location, its event as the user spelled it, and its selection."""
@@ -251,11 +257,12 @@ _EXCLUSIVE_KEYS = (
     ("every", "follows"),
     ("interval", "follows"),
     ("not_before", "follows"),
+    *((key, "episode") for key in sorted(SCHEDULE_KEYS - {"episode", "duration"})),
 )
 _REQUIRED_KEYS = {
     "trigger_delay": ("trigger", "follows"),
     "not_before": ("trigger",),
-    "duration": ("at", "every", "trigger", "follows"),
+    "duration": ("at", "every", "trigger", "follows", "episode"),
 }
 
 

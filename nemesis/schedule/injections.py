@@ -126,6 +126,20 @@ class FaultInjections:
         else:
             yield from inject_after(None)
 
+    @property
+    def has_own_cycle(self) -> bool:
+        """Whether an injection has steps of its own, which end with the healing."""
+        return self._fault.cycle is not None
+
+    def draw_target(self) -> Target:
+        """Return the next of the fault's targets."""
+        return next(self._targets)
+
+    def begin(self, target: Target, duration: Nanos) -> Iterable[Any]:
+        """Return the steps with which an episode starts the fault, or all if it has its own."""
+        start_op = self._make_start_op(target)
+        return self._inject(start_op, duration) if self.has_own_cycle else (start_op,)
+
     def _make_start_op(self, target: Target, **details: Any) -> Op:
         request = {"package": self._name, "targets": target.encode(), **details}
         return _make_nemesis_op(self._fault.start_f, request)

@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -42,6 +42,15 @@ from weaklink.nemesis.schedule.trigger_selection import SelectiveTrigger, build_
 from weaklink.nemesis.targets import NameKind, NodesByName, Target, list_names
 from weaklink.nemesis.validation.targets import ANY_NODES, TargetScope, read_targets
 
+DEFAULT_EPISODE_DURATION = SECOND
+
+
+class EpisodePart(Struct, frozen=True):
+    """A fault that has no schedule of its own, because an episode injects it for `duration`."""
+
+    injections: FaultInjections
+    duration: Nanos
+
 
 class NemesisPackage(Struct, frozen=True):
     """A fault with its schedule, built from one entry of a plan's `nemesis` list.
@@ -59,6 +68,7 @@ class NemesisPackage(Struct, frozen=True):
         targets: The targets, of which each injection picks one.
         missed_event: If the fault waits for an event, the explanation for a run in which it never
             starts.
+        episode_part: What an episode needs to inject the fault, if the fault belongs to one.
     """
 
     name: str
@@ -71,6 +81,7 @@ class NemesisPackage(Struct, frozen=True):
     label: FaultLabel | None = None
     targets: Sequence[Target] = ()
     missed_event: str = ""
+    episode_part: EpisodePart | None = None
 
 
 def build_package(
@@ -152,9 +163,14 @@ def schedule_fault(
     def follow(nodes: NodesByName) -> gen.Generator:
         return to_thread(injections.after_fault(triggers, schedule, nodes))
 
-    # A fault starts after another fault, after an event, at fixed times, or at random times.
+    # A fault starts in an episode, after another fault or an event, or at fixed or random times.
     generator: gen.Generator | WaitingFault
-    if schedule.follows is not UNSET:
+    episode_part = None
+    if schedule.episode is not UNSET:
+        generator = gen.to_generator(None)
+        default = min(fault.default_duration or DEFAULT_EPISODE_DURATION, DEFAULT_EPISODE_DURATION)
+        episode_part = EpisodePart(injections, schedule.duration or default)
+    elif schedule.follows is not UNSET:
         generator = WaitingFault(schedule.follows, follow)
     elif schedule.trigger is not UNSET:
         duration = _require_duration(fault, schedule, "trigger")
@@ -180,6 +196,7 @@ def schedule_fault(
         label=FaultLabel(schedule.label, fault.stop_f) if schedule.label else None,
         targets=targets,
         missed_event=_describe_missed_event(schedule),
+        episode_part=episode_part,
     )
 
 

@@ -28,6 +28,7 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.contracts.state_machine import find_diverged_nodes
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live import clock_disk_faults
 from weaklink.harness.drivers.live.backend_selection import select_hosts
@@ -244,7 +245,16 @@ class LiveCluster(ABC):
 
     async def capture_final_states(self) -> None:
         """Take the states that `collect_final_states` returns, although the run continues."""
-        self._captured_states = await self._read_settled_states()
+        if self._captured_states is None:
+            self._captured_states = await self._read_settled_states()
+
+    async def capture_diverged_states(self) -> dict[NodeId, NodeState]:
+        """Wait until the replicas agree. If they do not, return their states, which are final."""
+        states = await self._track_catch_up(await self._poll_states(self._nodes), self._poll_states)
+        if not find_diverged_nodes(states):
+            return {}
+        self._captured_states = states
+        return states
 
     async def collect_final_states(self) -> dict[NodeId, NodeState]:
         """Return the states that the checkers compare, after the last operation of the run."""
@@ -278,7 +288,7 @@ class LiveCluster(ABC):
             tracker.record(await fetch(nodes), time.monotonic())
         for node, lag_s in tracker.measure_catch_ups().items():
             if lag_s >= MIN_REPORTED_LAG_S:
-                message = f"{node} was behind at the end, and caught up after {lag_s:.1f} s"
+                message = f"{node} was behind, and caught up after {lag_s:.1f} s"
                 self._add_note(node, NoteCode.REPLICA_CAUGHT_UP, message)
         return tracker.get_final_states()
 

@@ -23,9 +23,11 @@ from weaklink.harness.contracts.driver import (
     NODE_LOST,
     REPLICAS_BEHIND,
     REPLICAS_COMPARED,
+    REPLICAS_DIFFER,
     REPLICAS_SETTLED,
     AwaitReplicasCommand,
     CheckHealthCommand,
+    CheckReplicasCommand,
     ClockSpan,
     CompareReplicasCommand,
     DriverCommand,
@@ -281,6 +283,8 @@ class LiveRun:
             self._cluster.hung_nodes.update(command.nodes)
         elif isinstance(command, CompareReplicasCommand):
             self._spawn_injection(self._compare_replicas())
+        elif isinstance(command, CheckReplicasCommand):
+            self._spawn_injection(self._check_replicas())
         elif isinstance(command, CheckHealthCommand):
             self._spawn_injection(self._check_health())
         else:
@@ -309,6 +313,14 @@ class LiveRun:
         await self._cluster.wait_until_stable()
         await self._cluster.capture_final_states()
         self._on_observation(observation("state", REPLICAS_COMPARED))
+
+    async def _check_replicas(self) -> None:
+        states = await self._cluster.capture_diverged_states()
+        answer = REPLICAS_SETTLED
+        if states:
+            is_behind = any(state.is_changing for state in states.values())
+            answer = REPLICAS_BEHIND if is_behind else REPLICAS_DIFFER
+        self._on_observation(observation("state", answer))
 
     async def _check_health(self) -> None:
         problems = await self._cluster.check_health()

@@ -20,6 +20,9 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
     REPLICAS_COMPARED,
+    REPLICAS_DIFFER,
+    REPLICAS_SETTLED,
+    CheckReplicasCommand,
     CompareReplicasCommand,
     DriverCommand,
     DriverConfig,
@@ -372,6 +375,10 @@ class SimRun:
             elif kind is InjectCommand:
                 self._read_counters(self.time())
                 self._nemesis.submit(command.op)
+            elif kind is CheckReplicasCommand:
+                sim.schedule(sim.now, self._check_replicas, self.time())
+            elif kind is CompareReplicasCommand and self._final_dumps:
+                sim.schedule(sim.now, self._answer, REPLICAS_COMPARED)
             elif kind is CompareReplicasCommand:
                 sim.schedule(sim.now + self._options.cooldown, self._await_members, self.time())
             elif kind is StopCommand and not self._final_dumps:
@@ -411,9 +418,26 @@ class SimRun:
         if retries and find_diverged_nodes(self._final_dumps):
             self._sim.schedule(self._sim.now + _DUMP_RETRY_DELAY, self._finish, retries - 1)
         elif self._is_workload_running:
-            self._report_observation(observation("state", REPLICAS_COMPARED))
+            self._answer(REPLICAS_COMPARED)
         else:
             self._commands.append(None)
+
+    def _check_replicas(self, started: Nanos, _b: None) -> None:
+        """Wait until the replicas agree. If they do not, their states are the final ones."""
+        delay = _DUMP_RETRY_DELAY
+        if not (self._liveness and self._liveness.is_catching_up(started, self.time())):
+            states = self.cluster.node_states()
+            if not find_diverged_nodes(states):
+                return self._answer(REPLICAS_SETTLED)
+            waited = self.time() - started
+            if waited > self._config.recovery_time:
+                self._final_dumps = states
+                return self._answer(REPLICAS_DIFFER)
+            delay += waited // 4  # Taking the states is expensive.
+        return self._sim.schedule(self._sim.now + delay, self._check_replicas, started)
+
+    def _answer(self, answer: str, _b: None = None) -> None:
+        self._report_observation(observation("state", answer))
 
     def _report_completion(self, op: Op, _b: None = None) -> None:
         """Pass a completed operation to the interpreter, and queue the commands that it returns."""

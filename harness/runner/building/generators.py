@@ -29,6 +29,7 @@ from weaklink.harness.contracts.service_check import (
     SERVICE_REPORT_F,
     SERVICE_TIMEOUT,
     STAGE_F,
+    START_TIMEOUT,
     RecoveryRule,
     RunStage,
     ServiceReport,
@@ -50,6 +51,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
+from weaklink.harness.runner.building.episode_stage import EpisodeStage, RecoveryChecks
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.schedule.package import compose_packages
@@ -73,6 +75,7 @@ class GeneratorBuilder:
     The stages are the baseline of the user's programs, the wait of `wait_until_ready`, the workload
     with its faults until the time limit, the healing, the service check, and the final reads after
     the recovery time. The part of the service check that overwrites the workload's data comes last.
+    With episodes, an `EpisodeStage` takes the place of the workload and the healing.
     A plan that lists its operations has no baseline, no wait and no service check.
 
     If the `online` checker finds a violation, the run ends after the healing. With `max_events`,
@@ -113,11 +116,21 @@ class GeneratorBuilder:
         ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
         check = self._create_service_check()
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
-        run = gen.concat(self._route_requests(self._build_main_phase(ops)), gen.synchronize(ending))
+        if self._plan.has_episodes:
+            main = self._build_episodes(ops, check)
+        else:
+            main = self._route_requests(self._build_main_phase(ops))
+        run = gen.concat(main, gen.synchronize(ending))
         if not self._delays_workload:
             return run
         baseline = EventTap(self._runner.run(self._run_baseline(check)), self._track_leader)
         return AfterBaseline(baseline, lambda: self._report.baseline_failure is None, run)
+
+    def _build_episodes(self, ops: gen.Generator, check: ServiceCheck | None) -> gen.Generator:
+        """Return the workload with its episodes, each of which ends with its own healing."""
+        recovery = RecoveryChecks(self._report, check, self._watcher, self._timeout)
+        stage = EpisodeStage(self._built, self._runner, recovery, self._has_alarm)
+        return stage.build(self._route_requests(self._pin_clients(gen.clients(ops))))
 
     def _build_main_phase(self, ops: gen.Generator) -> gen.Generator:
         """Return the workload and the faults, followed by the healing."""
@@ -190,11 +203,12 @@ class GeneratorBuilder:
         report = self._report
         deadline = runner.now + self._timeout
         exempt_nodes = self._watcher.find_exempt_nodes()
-        if check:
+        if check and not report.failure:  # Otherwise it has failed after an episode.
             check.exempt_nodes = exempt_nodes
             yield self._mark(RunStage.SERVICE_CHECK)
-            yield from check.await_recovery()
-        else:
+            yield check.wind_down()
+            yield from check.await_recovery(self._watcher.starting_nodes)
+        elif not check:
             report.failure = self._watcher.find_failure()
 
         if final_reads is not None:
@@ -268,12 +282,16 @@ class GeneratorBuilder:
             interval = round(SECOND / self._plan.resolve_rate(built.workload.rate))
             interval = min(max(interval, MIN_CHECK_INTERVAL), MAX_CHECK_INTERVAL)
         is_brief = self._plan.system.name in STATE_MACHINE_SYSTEMS and not self._runs_processes
+        may_load_data = (
+            isinstance(built.system, ExternalSystem) and self._plan.recovery_time is None
+        )
         settings = ServiceCheckSettings(
             nodes=[node for node in built.nodes if can_name_nodes or node in self._report.homes],
             rounds=BUNDLED_ROUNDS if is_brief else ROUNDS,
             max_keys=BUNDLED_MAX_KEYS if is_brief else MAX_CHECKED_KEYS,
             interval=interval,
             timeout=self._timeout,
+            start_timeout=START_TIMEOUT if may_load_data else 0,
         )
         return ServiceCheck(self._runner, sequence, settings, self._report)
 
@@ -346,10 +364,10 @@ class GeneratorBuilder:
         return self._stop_on_alarm(until_event_limit(stage) if self._max_events else stage)
 
     def _stop_on_alarm(self, stage: gen.Generator) -> gen.Generator:
-        online = self._online
-        if online is None:
-            return stage
-        return gen.stoppable(lambda: online.alarm is not None, stage)
+        return stage if self._online is None else gen.stoppable(self._has_alarm, stage)
+
+    def _has_alarm(self) -> bool:
+        return self._online is not None and self._online.alarm is not None
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
@@ -21,15 +21,19 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.env_files import check_program_files
 from weaklink.harness.plan.parser import ParsedPlan
-from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
+from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building import components, validation
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
+from weaklink.harness.runner.building.host_faults import explain_unavailable_fault
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import check_fuzz_options
 from weaklink.harness.runner.building.system_config import locate_errors, log_rules
 from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, try_build
 from weaklink.harness.runner.building.workload_support import find_support_error
 from weaklink.nemesis.actions import STALL_ACTIONS, FailDiskCalls
+from weaklink.nemesis.catalog import get_fault_type
+from weaklink.nemesis.episodes.standard import expand_standard_test, find_unknown_episodes
+from weaklink.nemesis.episodes.visits import find_episode_errors
 from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
 from weaklink.nemesis.schedule.package import NemesisPackage
@@ -100,7 +104,10 @@ def as_plan(runnable: Plan | BuiltPlan) -> Plan:
 
 
 class PlanBuilder:
-    """A builder that constructs the rest of a resolved plan, and collects all `errors`."""
+    """A builder that constructs the rest of a resolved plan, and collects all `errors`.
+
+    In its `plan`, the standard test is expanded to its episodes, if the system could be built.
+    """
 
     def __init__(self, resolved: ResolvedPlan) -> None:
         self.plan = plan = resolved.plan
@@ -110,7 +117,12 @@ class PlanBuilder:
         self._errors: list[OptionError] = []
         self._faults: list[NemesisPackage] = []
         self._checkers: dict[str, Checker] = {}
+        self._errors += find_episode_errors(plan)
+        if self.system is not None and plan.excluded_episodes:
+            self._errors += find_unknown_episodes(plan, self.system)
         self._build()
+        if self.system is not None and plan.has_standard_test and not self._errors:
+            self._expand_standard_test(self.system)
         self.errors = locate_errors(plan, self._errors)
 
     @classmethod
@@ -186,6 +198,26 @@ class PlanBuilder:
             plan, self._workload, self.system, declared, workload_builder.list_automatic_checks()
         )
 
+    def _expand_standard_test(self, system: System) -> None:
+        """Replace `standard` with the episodes that suit the system, and construct their faults."""
+        plan = self.plan
+
+        def explain_unsupported(fault: ComponentSpec) -> str:
+            alone = replace(fault, options={"episode": "trial", **fault.options})
+            errors = PlanBuilder(self._resolved.with_changes(nemesis=(alone,))).errors
+            return errors[0].message if errors else ""
+
+        def explain_unavailable(fault: ComponentSpec) -> str:
+            return explain_unavailable_fault(plan, system, get_fault_type(fault.name).name)
+
+        self.plan = expand_standard_test(plan, system, explain_unsupported, explain_unavailable)
+        if not self.plan.nemesis:
+            message = "no episode of the standard test is left"
+            self._errors.append(OptionError(("nemesis",), message, OptionCode.CONFLICT))
+        self._errors += find_episode_errors(self.plan)
+        self._faults = []
+        self._build_faults(self._resolved.unbound_system)
+
     def _check_workload(self) -> None:
         """Record how the workload conflicts with the system or the plan."""
         plan = self.plan
@@ -207,7 +239,7 @@ class PlanBuilder:
         for index, (fault, name) in enumerate(
             zip(plan.nemesis, list_package_names(plan), strict=True)
         ):
-            if not self._resolved.may_build(fault.name):
+            if fault.name == STANDARD_TEST or not self._resolved.may_build(fault.name):
                 continue
             build = partial(components.build_fault, plan, fault, index, name, scope)
             package = try_build(self._errors, ("nemesis", index), build)

@@ -29,7 +29,8 @@ def run_timeout(plan: Plan) -> float:
     A simulated run gets twice as long, because it is replayed if it fails.
     """
     slowdown = _MAX_GUEST_SLOWDOWN if plan.driver is DriverMode.VM else _MAX_SLOWDOWN
-    timeout_s = _BASE_TIMEOUT_S + slowdown * (plan.time_limit + plan.final_read_delay) / SECOND
+    run_time = plan.longest_workload_time + plan.final_read_delay
+    timeout_s = _BASE_TIMEOUT_S + slowdown * run_time / SECOND
     timeout_s += create_assembler(plan).estimate_extra_time() / SECOND
     return 2 * timeout_s if plan.driver.is_simulated else timeout_s
 

@@ -131,7 +131,7 @@ def _create_job(plan: Plan) -> GuestJob:
         },
         cwd=os.getcwd(),
         time_limit=_BASE_TIME_LIMIT
-        + _TIME_LIMIT_FACTOR * (plan.time_limit + plan.final_read_delay),
+        + _TIME_LIMIT_FACTOR * (plan.longest_workload_time + plan.final_read_delay),
         argument=dump_plan(replace(plan, test_count=1)),
     )
 

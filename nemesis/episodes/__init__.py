@@ -1,0 +1,13 @@
+"""Episodes: faults that lead from a healthy cluster back to a healthy cluster, without timers.
+
+An episode is the consecutive entries of a plan's `nemesis` that have the same `episode`. It runs
+once for each of its targets. Each such *visit* injects the faults in order, holds them until the
+other nodes have served updates, and heals them.
+
+- `visits` lists a plan's visits.
+- `pacing` performs one, and learns from the clients' results when to continue.
+- `standard` has the episodes that `nemesis: standard` stands for.
+
+`harness/runner/building/episode_stage.py` adds what follows each visit: the service check, the
+reads of earlier writes, and the comparison of the replicas.
+"""

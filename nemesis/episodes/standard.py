@@ -1,0 +1,237 @@
+"""The standard test: the episodes that `nemesis: standard` stands for, on a given system."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
+from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
+from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.system import System
+from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
+from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
+from weaklink.nemesis.episodes.visits import list_default_targets
+from weaklink.nemesis.validation.declarations import list_default_faults
+
+DEFAULT_CLIENT_TIMEOUT = SECOND
+DEFAULT_CLOCK_STEP = 30 * SECOND  # It outlasts the leases of most systems.
+# The standard test has these even for a system that declares no faults. The first is preparation.
+_STORAGE_FAULTS = ("slow-disk", "lose-unsynced", "torn-write")
+_NO_STORAGE = (
+    "Maelstrom's nodes need not store anything. If yours do, add "
+    "`fuzz: {tolerated_faults: [kill]}`."
+)
+
+# Returns why a fault cannot be injected, or "".
+FaultObstacle = Callable[[ComponentSpec], str]
+
+
+class StandardEpisode(Struct, frozen=True):
+    """An episode of the standard test.
+
+    Attributes:
+        name: Its name in plans and reports.
+        faults: Its faults, without which it is left out.
+        preparation: A fault that precedes them, if it can be injected, to widen a race.
+        min_nodes: The fewest nodes on which it makes sense.
+    """
+
+    name: str
+    faults: tuple[ComponentSpec, ...]
+    preparation: ComponentSpec | None = None
+    min_nodes: int = 1
+
+
+def _fault(name: str, duration: str = "", **options: Any) -> ComponentSpec:
+    return ComponentSpec(name, {**options, "duration": duration} if duration else options)
+
+
+def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
+    """Yield the episodes that visit each node or role, and those that hit all nodes."""
+    timeout = DEFAULT_CLIENT_TIMEOUT
+    if isinstance(system, ExternalSystem):
+        timeout = system.client_settings.timeout
+    # A node that forwards a request gives up a little before its client does.
+    lag = {"delay": _format(0.9 * timeout), "clients": False}
+
+    # An old leader runs beside a new one, and its clients stay with it.
+    yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
+    # It wakes up with requests waiting, just after it was replaced.
+    yield StandardEpisode("pause", (_fault("pause", "350ms"),))
+    # Replies come too late, so that requests are repeated although they took effect.
+    slow_inbound = _fault("slow", _format(1.2 * timeout), direction="inbound", **lag)
+    yield StandardEpisode("slow-replica", (slow_inbound,), min_nodes=2)
+    # It dies with updates that no other node has.
+    slow_outbound = _fault("slow", "500ms", direction="outbound", **lag)
+    yield StandardEpisode(
+        "crash", (_fault("kill", "200ms"),), slow_outbound if len(system.nodes) > 1 else None
+    )
+    # It recovers from a damaged log, and has much to catch up on.
+    slow_disk = _fault("slow-disk", "700ms", delay="300ms")
+    yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), slow_disk)
+    # All nodes start together, so one that is behind can stand for election.
+    crash_all = (_fault("partition", "300ms"), _fault("kill", "200ms", targets="all"))
+    yield StandardEpisode("crash-all", crash_all, min_nodes=2)
+    # No node has more than what it has synced.
+    slow_disks = _fault("slow-disk", "700ms", delay="100ms", targets="all")
+    power_failure = _fault("lose-unsynced", "200ms", targets="all")
+    yield StandardEpisode("power-failure", (power_failure,), slow_disks)
+    restart = _fault("restart", targets="all", node_interval="500ms")
+    yield StandardEpisode("rolling-restart", (restart,))
+
+
+def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
+    """Yield an episode for each other fault that a system may declare. Each has one visit."""
+    targets = [str(name) for name in list_default_targets(system)]
+    first = {"targets": targets[0]}
+    limits = system.capabilities.tolerated_faults
+
+    def single(name: str, fault: ComponentSpec, min_nodes: int = 1) -> StandardEpisode:
+        return StandardEpisode(name, (fault,), min_nodes=min_nodes)
+
+    yield single("bridge", _fault("partition", "2s", targets="bridge"), 3)
+    if not isinstance(system, ExternalSystem):  # TCP would hide all of this from a program.
+        effects = {"loss": 0.1, "duplicate": 0.3, "reorder": 0.3, "delay": "20ms", "jitter": "20ms"}
+        yield single(
+            "lossy-links", _fault("packet", "2s", targets="all", clients=False, **effects), 2
+        )
+    yield single("reset", _fault("reset", **first))
+
+    # A lease that is measured on the wall clock outlasts the failover.
+    step = _format(limits.get("bump-clock", NO_LIMIT).max_clock_step or DEFAULT_CLOCK_STEP)
+    step_back = _fault("bump-clock", "100ms", delta=f"-{step}", **first)
+    isolation = (_fault("partition", "1s"),) if len(system.nodes) > 1 else ()
+    yield StandardEpisode("clock-back", (step_back, *isolation))
+    step = _format(limits.get("strobe-clock", NO_LIMIT).max_clock_step or 200 * MS)
+    yield single("clock-strobe", _fault("strobe-clock", delta=step, **first))
+
+    yield single("transfer", _fault("transfer", targets="follower"), 2)
+    if isinstance(system, ExternalSystem) and system.capabilities.maintenance_tasks:
+        task = system.capabilities.maintenance_tasks[0]
+        yield single("maintenance", _fault("maintenance", task=task, **first))
+    yield single("move-shards", _fault("move-shards"))
+    yield single("membership", _fault("membership", **first), 3)
+    yield single("replace", _fault("replace", **first), 3)
+    yield single("wipe", _fault("kill", wipe=True, **first), 3)
+    yield single("silent-wipe", _fault("kill", silent_wipe=True, **first), 3)
+
+    yield single("full-disk", _fault("fill-disk", **first))
+    # A node that ignores a failed sync loses the data only when it restarts.
+    io_error = _fault("io-error", **first, **_select_files(limits.get("io-error", NO_LIMIT)))
+    yield single("io-error", io_error)
+    yield single("corrupt", _fault("corrupt", **first), 3)
+    # The damage may last, so this comes last.
+    limit = limits.get("corrupt-file", NO_LIMIT)
+    mode = {"mode": limit.modes[0]} if limit.modes else {}
+    damage = _fault("corrupt-file", targets="one", **_select_files(limit), **mode)
+    yield single("corrupt-file", damage, 3)
+
+
+def _select_files(limit: FaultLimit) -> dict[str, str]:
+    return {"files": limit.files[0]} if limit.files else {}
+
+
+def _format(duration: float) -> str:
+    rounded: Nanos = max(1, round(duration / MS)) * MS
+    return format_duration(rounded).replace(" ", "")
+
+
+def list_standard_episodes(system: System) -> list[StandardEpisode]:
+    """Return all episodes in order, including those that the system does not tolerate."""
+    return [*_list_core_episodes(system), *_list_further_episodes(system)]
+
+
+def expand_standard_test(
+    plan: Plan,
+    system: System,
+    explain_unsupported: FaultObstacle,
+    explain_unavailable: FaultObstacle,
+) -> Plan:
+    """Return a plan that lists episodes in place of `standard`, and says which ones it lacks.
+
+    Args:
+        plan: A plan whose `nemesis` has `standard`.
+        system: Its system.
+        explain_unsupported: Says why the system or the driver rules a fault out.
+        explain_unavailable: Says why this machine cannot inject a fault.
+    """
+    expected = _list_expected_faults(system)
+    faults = []
+    excluded = dict(plan.excluded_episodes)
+    unavailable = {}
+
+    def explain_excluded(fault: ComponentSpec) -> str:
+        return _explain_untolerated(fault, plan, system) or explain_unsupported(fault)
+
+    for episode in list_standard_episodes(system):
+        names = {get_fault_type(fault.name, fault.options).name for fault in episode.faults}
+        if episode.name in excluded or len(system.nodes) < episode.min_nodes:
+            continue
+        if not names <= expected:
+            continue
+        if reason := _find_reason(episode, explain_excluded):
+            excluded[episode.name] = reason
+        elif reason := _find_reason(episode, explain_unavailable):
+            unavailable[episode.name] = reason
+        else:
+            steps = list(episode.faults)
+            preparation = episode.preparation
+            if preparation and not (
+                explain_excluded(preparation) or explain_unavailable(preparation)
+            ):
+                steps.insert(0, preparation)
+            faults += [
+                ComponentSpec(step.name, {"episode": episode.name, **step.options})
+                for step in steps
+            ]
+
+    nemesis = []
+    for entry in plan.nemesis:
+        nemesis += faults if entry.name == STANDARD_TEST else [entry]
+    return replace(
+        plan, nemesis=tuple(nemesis), excluded_episodes=excluded, unavailable_episodes=unavailable
+    )
+
+
+def _find_reason(episode: StandardEpisode, explain: FaultObstacle) -> str:
+    return next(filter(None, map(explain, episode.faults)), "")
+
+
+def _list_expected_faults(system: System) -> set[str]:
+    """Return the faults that the test has, unless there is a reason against them."""
+    return {*list_default_faults(system), *_STORAGE_FAULTS, *system.capabilities.tolerated_faults}
+
+
+def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> str:
+    """Return why a correct system may break its promises under a fault, or ""."""
+    capabilities = system.capabilities
+    fault_type = get_fault_type(fault.name, fault.options)
+    excluded: Mapping[str, str] = capabilities.excluded_faults
+    if reason := excluded.get(fault_type.name):
+        return reason
+    if fault_type.data_effect is DataEffect.LOSES_UNSYNCED:  # It is a crash, and worse.
+        if reason := excluded.get("kill") or excluded.get("lose-unsynced"):
+            return reason
+    if isinstance(system, StdioSystem) and fault_type.node_effect is NodeEffect.DOWN:
+        if "kill" not in {entry.fault for entry in plan.fuzz.list_tolerated()}:
+            return _NO_STORAGE
+    limit = capabilities.tolerated_faults.get(fault_type.name, NO_LIMIT)
+    if limit.minority_only and fault.options.get("targets") == "all":
+        return limit.description or f"The plan tolerates `{fault_type.name}` only on a minority."
+    return ""
+
+
+def find_unknown_episodes(plan: Plan, system: System) -> Iterator[OptionError]:
+    """Yield an error for each entry of `excluded_episodes` that the standard test does not have."""
+    names = [episode.name for episode in list_standard_episodes(system)]
+    for name in plan.excluded_episodes:
+        if name not in names:
+            message = f"the standard test has no episode {name!r}: {suggest_spelling(name, names)}"
+            yield OptionError(("excluded_episodes", name), message, OptionCode.UNKNOWN_NAME)

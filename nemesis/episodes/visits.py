@@ -1,0 +1,125 @@
+"""Group the faults of a plan into episodes, and list the nodes or roles that each one visits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+
+from msgspec import Struct
+
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, is_episodic
+from weaklink.nemesis.catalog import get_fault_type
+from weaklink.nemesis.targets import (
+    TARGET_KEYS,
+    NameKind,
+    NodeSetTarget,
+    Target,
+    TargetName,
+    parse_targets,
+)
+
+# The roles of replicas in the order of their visits, each with the fewest nodes that have it.
+_REPLICA_ROLES = {"head": 1, "leader": 1, "middle": 3, "follower": 2, "tail": 2}
+
+
+class EpisodeVisit(Struct, frozen=True):
+    """One execution of an episode.
+
+    Attributes:
+        name: The episode's name.
+        entries: The positions of its faults in the plan's `nemesis`.
+        target: The target of its first fault.
+    """
+
+    name: str
+    entries: tuple[int, ...]
+    target: Target
+
+    @property
+    def target_text(self) -> str:
+        """The target in a few words, such as "leader"."""
+        return " ".join(map(str, self.target.names))
+
+
+def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:
+    """Return the visits of a plan whose `standard` has been expanded, in order."""
+    visits = []
+    for name, entries in group_episodes(plan.nemesis):
+        first = plan.nemesis[entries[0]]
+        targets: Sequence[Target]
+        if has_own_targets(first):
+            targets = parse_targets(first.options, system.services)
+        elif get_fault_type(first.name).factory:
+            targets = [NodeSetTarget((name,)) for name in list_default_targets(system)]
+        else:
+            targets = [NodeSetTarget(())]  # A user's fault picks its own nodes.
+        visits += [EpisodeVisit(name, entries, target) for target in targets]
+    return visits
+
+
+def group_episodes(faults: Sequence[ComponentSpec]) -> list[tuple[str, tuple[int, ...]]]:
+    """Return the name of each episode, with the positions of its faults."""
+    by_name = groupby(range(len(faults)), lambda index: faults[index].options.get("episode"))
+    return [(str(name), tuple(entries)) for name, entries in by_name if name is not None]
+
+
+def has_own_targets(fault: ComponentSpec) -> bool:
+    """Return whether an entry selects nodes or links itself."""
+    return not fault.options.keys().isdisjoint(TARGET_KEYS)
+
+
+def list_default_targets(system: System) -> list[TargetName]:
+    """Return each role of each service, or each of its nodes if it reports no roles."""
+    if len(system.services) < 2 or not isinstance(system, ExternalSystem):
+        return _list_service_targets("", system.nodes, system.managers, system.roles)
+    targets = []
+    for service, nodes in system.services.items():
+        replicas = system.service_of(nodes[0])
+        targets += _list_service_targets(service, nodes, (), replicas.roles)
+    return targets
+
+
+def _list_service_targets(
+    service: str, nodes: Sequence[NodeId], managers: Sequence[NodeId], roles: frozenset[str]
+) -> list[TargetName]:
+    held = [role for role, size in _REPLICA_ROLES.items() if role in roles and len(nodes) >= size]
+    if "head" in held and "follower" in held:
+        held.remove("follower")  # Of the servers that coordinate a chain, visit only the leader.
+    if len(nodes) == 1 or not held:
+        targets = [TargetName(NameKind.NODE, node) for node in nodes]
+    else:
+        targets = [TargetName(NameKind.ROLE, role, service) for role in held]
+    if managers and "manager" in roles:
+        targets.append(TargetName(NameKind.ROLE, "manager", service))
+    return targets
+
+
+def find_episode_errors(plan: Plan) -> Iterator[OptionError]:
+    """Yield the conflicts between a plan's episodes and its other keys."""
+    if not plan.has_episodes:
+        return
+    if plan.ops is not None:
+        message = "cannot be combined with episodes, which decide when the clients run"
+        yield OptionError(("ops",), message, OptionCode.CONFLICT)
+    for index, fault in enumerate(plan.nemesis):
+        if not is_episodic(fault):
+            message = (
+                "a plan with episodes has no faults on timers: give this fault an `episode` in "
+                "place of its schedule"
+            )
+            yield OptionError(("nemesis", index), message, OptionCode.CONFLICT)
+        elif fault.name == STANDARD_TEST and fault.options:
+            message = "`standard` has no options; to leave episodes out, set `excluded_episodes`"
+            path = ("nemesis", index, next(iter(fault.options)))
+            yield OptionError(path, message, OptionCode.UNKNOWN_KEY)
+
+    seen = set()
+    for name, entries in group_episodes(plan.nemesis):
+        if name in seen:
+            message = f"the faults of the episode {name!r} must follow each other"
+            yield OptionError(("nemesis", entries[0], "episode"), message, OptionCode.CONFLICT)
+        seen.add(name)
