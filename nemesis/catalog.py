@@ -811,6 +811,7 @@ FAULT_TYPES: dict[str, FaultType] = {
 # Other names that a plan may use for a fault. Reports repeat the name that the plan used.
 FAULT_ALIASES = {"slow": PACKET.name}
 # The options that change what a fault does. The first that is set selects the type.
+# Systems declare it, but the fault keeps its own operations.
 _TYPES_BY_OPTION = {
     KILL.name: {"silent_wipe": SILENT_WIPE, "wipe": WIPE},
     CORRUPT.name: {"last": CORRUPT_LAST, "silent_wipe": SILENT_WIPE},

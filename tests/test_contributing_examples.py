@@ -22,9 +22,8 @@ from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.nemesis.catalog import CUSTOM
+from weaklink.nemesis.catalog import CUSTOM, get_fault_type
 from weaklink.nemesis.faults import REGISTRY
-from weaklink.nemesis.validation.kinds import fault_kind
 
 
 def read_code_blocks(heading: str) -> list[str]:
@@ -58,7 +57,7 @@ def test_fault_needs_only_a_module_and_a_registration(monkeypatch: pytest.Monkey
     run_printed_test(test)
     plan = load_plan({"system": "raft", "workload": "register", "nemesis": [{"fault": name}]})
     assert is_runnable(ResolvedPlan(plan))
-    assert fault_kind(name) == CUSTOM.kind  # The kind that `faults-applied` looks for.
+    assert get_fault_type(name).kind == CUSTOM.kind  # The kind that `faults-applied` looks for.
 
 
 @pytest.mark.slow

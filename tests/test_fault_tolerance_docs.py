@@ -13,9 +13,8 @@ from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
-from weaklink.nemesis.catalog import CUSTOM, FAULT_ALIASES
+from weaklink.nemesis.catalog import CUSTOM, FAULT_ALIASES, get_fault_type
 from weaklink.nemesis.faults import REGISTRY
-from weaklink.nemesis.validation.kinds import fault_kind
 
 PAGE = ROOT / "docs/reference/fault-tolerance.md"
 START = "<!-- Generated from the systems' declarations by tests/test_fault_tolerance_docs.py. -->\n"
@@ -33,7 +32,7 @@ MODES: dict[str, dict[str, Any]] = {
 FAULTS = {
     name: ComponentSpec(name, {})
     for name in REGISTRY
-    if name not in FAULT_ALIASES and fault_kind(name) != CUSTOM.kind
+    if name not in FAULT_ALIASES and get_fault_type(name).kind != CUSTOM.kind
 }
 FAULTS |= DISK_LOSSES
 

@@ -16,6 +16,7 @@ from weaklink.harness.runner.building.external_validation import (
     explain_no_relays,
 )
 from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.catalog import HTTP, STEP
 from weaklink.nemesis.validation.kinds import iter_known_faults
 
 
@@ -37,8 +38,8 @@ def check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
         message = f"in a live run, steps are observed by TCP relays, which {problem}"
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     names = list(system.services or all_node_ids(system))
-    for path, fault, kind in iter_known_faults(plan):
-        if kind != "step":
+    for path, fault, fault_type in iter_known_faults(plan):
+        if fault_type is not STEP:
             continue
         for key, special in (("sender", CLIENTS), ("receiver", DISK)):
             name = fault.options.get(key, special)
@@ -49,6 +50,6 @@ def check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
 
 def check_http_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     """Yield an error for each `http` fault whose requests cannot be intercepted."""
-    for path, _, kind in iter_known_faults(plan):
-        if kind == "http":
+    for path, _, fault_type in iter_known_faults(plan):
+        if fault_type is HTTP:
             yield from check_connection_fault(path, plan, system)

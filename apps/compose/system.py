@@ -83,6 +83,7 @@ from weaklink.nemesis.actions import (
     SlowDisk,
     StrobeClock,
 )
+from weaklink.nemesis.catalog import PACKET
 from weaklink.nemesis.validation.kinds import iter_known_faults
 from weaklink.systems.databases.database_options import EtcdOptions
 from weaklink.systems.services.cluster_steps import ClusterStep, ClusterSteps
@@ -228,8 +229,8 @@ class ComposeSystem(ServiceGroup, SupportsContainers, SupportsDriverCheck):
 
     def check_driver(self, plan: Plan) -> Iterator[OptionError]:
         """Yield an error for each fault, driver or `hosts` that containers cannot use."""
-        for path, fault, kind in iter_known_faults(plan):
-            if kind == "packet" and fault.options.get("duplicate"):
+        for path, fault, fault_type in iter_known_faults(plan):
+            if fault_type is PACKET and fault.options.get("duplicate"):
                 message = "the packets of containers cannot be duplicated"
                 yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
         if plan.driver_options.get("network_backend") == "proxy":

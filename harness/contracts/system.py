@@ -16,8 +16,8 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.fault_tolerance import FaultLimit, LivenessRule
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues
+from weaklink.harness.contracts.liveness import LivenessRule
 from weaklink.harness.contracts.state_machine import (
     ClientStateMachine,
     Effect,
@@ -27,6 +27,7 @@ from weaklink.harness.contracts.state_machine import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import ADD_NODE, TRANSFER
+from weaklink.nemesis.tolerance import FaultLimit
 
 FactoryT = TypeVar("FactoryT", bound=Callable[..., Any])
 MAX_NODES = 1_000  # The limit applies separately to nodes and to managers.

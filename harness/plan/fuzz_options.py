@@ -18,15 +18,9 @@ from weaklink.harness.base.options import (
     ScalarType,
 )
 from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
-from weaklink.nemesis.actions import STALL
-from weaklink.nemesis.catalog import PROGRAM_FAULTS
+from weaklink.nemesis.catalog import FAULT_TYPES, PROGRAM_FAULTS, STALL
 
 MAX_NODES = 100
-_FAULTS_BY_LIMIT = {
-    "max_clock_step": ("bump-clock", "strobe-clock"),
-    "files": ("corrupt-file", "io-error"),
-    "modes": ("corrupt-file",),
-}
 
 
 def _parse_safe_values(data: list[Any] | Mapping[str, Any]) -> SafeValues:
@@ -69,7 +63,8 @@ class LimitedFault(Options):
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each limit that does not apply to the fault."""
-        for limit, faults in _FAULTS_BY_LIMIT.items():
+        for limit in ("max_clock_step", "files", "modes"):
+            faults = sorted(name for name, fault in FAULT_TYPES.items() if limit in fault.limits)
             if getattr(self, limit) and self.fault not in faults:
                 message = f"applies only to {' and '.join(faults)}"
                 yield OptionError((limit,), message, OptionCode.CONFLICT)
@@ -107,7 +102,7 @@ class FuzzOptions(Options):
             if entry.fault not in PROGRAM_FAULTS:
                 yield OptionError(path, _describe_unknown(entry.fault), OptionCode.UNKNOWN_NAME)
         for name in self.excluded_faults:
-            if name not in (*PROGRAM_FAULTS, STALL):
+            if name not in (*PROGRAM_FAULTS, STALL.name):
                 message = _describe_unknown(name)
                 yield OptionError(("excluded_faults", name), message, OptionCode.UNKNOWN_NAME)
 

@@ -36,6 +36,7 @@ from weaklink.harness.plan.env_files import find_file_secrets
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
+from weaklink.nemesis.catalog import EXEC
 
 T = TypeVar("T")
 
@@ -198,7 +199,7 @@ class SecretRedactor:
             return op
         if op.process == NEMESIS:
             # The description of an `exec` fault is the user's command.
-            untrusted_keys = ("reason", "description") if op.f == "exec" else ("reason",)
+            untrusted_keys = ("reason", "description") if op.f == EXEC.start_op else ("reason",)
             if isinstance(value, dict):
                 value = {
                     key: self._redact_value(field) if key in untrusted_keys else field

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.plan.schema import Plan, list_implied_systems
 from weaklink.harness.plan.yaml_source import PlanNode, expand_in_template
+from weaklink.nemesis.catalog import EXEC
 
 _PROGRAM_FIELD = re.compile(
     r"(\.system|\.nemesis\.\d+\.to)(\.services\.[^.]+)?\."
@@ -45,7 +46,7 @@ def _find_templates(tree: PlanNode, field: str, plan: Plan) -> Iterator[PlanNode
         return
     fault = tree.child("fault")
     command = tree.child("command")
-    if field.startswith(".nemesis") and fault and fault.value == "exec" and command:
+    if field.startswith(".nemesis") and fault and fault.value == EXEC.name and command:
         yield from (arg for _, arg in command.children() if arg.source_text)
     for key, child in tree.children():
         yield from _find_templates(child, f"{field}.{key}", plan)

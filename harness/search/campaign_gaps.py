@@ -23,7 +23,7 @@ from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.guarantee_plans import is_always_tolerated
 from weaklink.harness.store.run_result import RunResult
-from weaklink.nemesis.validation.kinds import fault_kind
+from weaklink.nemesis.catalog import KILL, LOSE_UNSYNCED, get_fault_type
 
 MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.
 # Random faults can leave a correct system with too little evidence, or too hard a history.
@@ -86,7 +86,7 @@ def _find_untested_crash(plan: Plan) -> Gap | None:
         return None
     system = ResolvedPlan(replace(plan, fuzz=FuzzOptions())).system
     reasons = system.capabilities.excluded_faults
-    crash = "kill" if "kill" in reasons else "lose-unsynced"
+    crash = KILL.name if KILL.name in reasons else LOSE_UNSYNCED.name
     chosen = {fault.name for fault in plan.nemesis}
     chosen.update(entry.fault for entry in plan.fuzz.list_tolerated())
     chosen.update(plan.fuzz.excluded_faults)
@@ -184,7 +184,7 @@ class CampaignEvidence:
                 self._applied[subject, kind] += counts["installed"]
         if base.thresholds.all_faults_applied:
             for fault in base.nemesis:
-                self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
+                self._required_kinds.setdefault((subject, get_fault_type(fault.name).kind), base)
         if run.exit_code != EXIT_FAILED:  # A failure may end a run before its first fault.
             self._needs_faults.setdefault(subject, base)
 

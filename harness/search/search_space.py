@@ -36,10 +36,10 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_maintenance_tasks,
 )
 from weaklink.nemesis.actions import MAINTENANCE, STALL
-from weaklink.nemesis.catalog import PROGRAM_FAULTS, get_declared_name
+from weaklink.nemesis.catalog import LOSE_UNSYNCED, PACKET, PROGRAM_FAULTS, get_declared_name
 
 # The options without which a fault is invalid for any system.
-_REQUIRED_OPTIONS = {"packet": {"loss": 0.1}}
+_REQUIRED_OPTIONS = {PACKET.name: {"loss": 0.1}}
 _NOT_DECLARED = "If the system should tolerate them, add them to `fuzz.tolerated_faults`."
 _NO_POWER_FAILURES = (
     "Without this power failure, a server that never syncs can pass. To test durability, add it to "
@@ -93,7 +93,7 @@ def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
         if is_paced_by_measurement(base.plan):
             for name in _list_other_faults([base], planned):
                 if (base.plan.path, name) not in searched and _is_supported(base, name):
-                    reason = _NO_POWER_FAILURES if name == "lose-unsynced" else _NOT_DECLARED
+                    reason = _NO_POWER_FAILURES if name == LOSE_UNSYNCED.name else _NOT_DECLARED
                     names_by_reason.setdefault(reason, {})[name] = None
     state_machines = [base for base in bases if base not in servers]
     tolerated = {

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
 from weaklink.harness.contracts.system import System, SystemCapabilities
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.nemesis.actions import MAINTENANCE, PREPARE_JOIN, TRANSFER
 from weaklink.nemesis.catalog import STANDARD_FAULTS
+from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 _FAULTS_BY_OPERATION = {
     PREPARE_JOIN: ("membership", "replace"),

@@ -12,12 +12,10 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import QUORUM_SAFE, TRIGGER_NODE
-from weaklink.nemesis.catalog import get_declared_name
+from weaklink.nemesis.catalog import STROBE_CLOCK, DataEffect, get_declared_name, get_fault_type
 from weaklink.nemesis.faults.clock import BumpClockOptions, StrobeClockOptions
 from weaklink.nemesis.targets import parse_targets
 
-# The other faults that destroy a node's data first remove the node from the cluster.
-_UNANNOUNCED_LOSSES = ("silent-wipe", "corrupt-last")
 _MINORITY_TARGETS = ("one", "minority", "minority-third", QUORUM_SAFE)
 
 
@@ -59,16 +57,17 @@ def warn_untolerated_faults(plan: Plan, system: System) -> Iterator[RunNote]:
 def _jumps_further(fault: ComponentSpec, max_step: Nanos | None) -> bool:
     if max_step is None:
         return False
-    if fault.name == "strobe-clock":
+    if fault.name == STROBE_CLOCK.name:
         return abs(convert_options(StrobeClockOptions, fault.options).delta) > max_step
     options = convert_options(BumpClockOptions, fault.options)
     return options.delta is UNSET or abs(options.delta) + (options.jitter or 0) > max_step
 
 
 def _destroys_too_much(fault: ComponentSpec, system: System | None) -> bool:
-    name = get_declared_name(fault.name, fault.options)
-    if name not in _UNANNOUNCED_LOSSES:
+    fault_type = get_fault_type(fault.name, fault.options)
+    if fault_type.data_effect is not DataEffect.ERASES_SILENTLY:
         return False
+    name = fault_type.name
     if system is None or name not in system.capabilities.tolerated_faults:
         return True
     limit = system.capabilities.tolerated_faults[name]

@@ -55,11 +55,12 @@ _HOMES = {
     " ClusterContext SupportsFormation SupportsLeadershipTransfer SupportsMaintenance"
     " SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
     "harness.contracts.findings": "Finding",
+    "nemesis.tolerance": "FaultLimit",
     "nemesis.actions": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"
     " PowerFailure Role ShapeLinks SlowDisk StrobeClock",
     "harness.contracts.state_machine": "CancelTimer NodeStateMachine Persist ReportState Send"
     " SetTimer make_node_state",
-    "harness.contracts.fault_tolerance": "ClusterHealth FaultLimit LivenessRule",
+    "harness.contracts.liveness": "ClusterHealth LivenessRule",
     "harness.contracts.guarantees": "Guarantee SettingRange",
     "harness.contracts.system": "StateMachineSystem System SystemCapabilities plugin",
     "harness.contracts.workload": "Workload",

@@ -98,15 +98,14 @@ from weaklink.harness.contracts.external_system import (
     SupportsUrl as SupportsUrl,
     SupportsVersion as SupportsVersion,
 )
-from weaklink.harness.contracts.fault_tolerance import (
-    ClusterHealth as ClusterHealth,
-    FaultLimit as FaultLimit,
-    LivenessRule as LivenessRule,
-)
 from weaklink.harness.contracts.findings import Finding as Finding
 from weaklink.harness.contracts.guarantees import (
     Guarantee as Guarantee,
     SettingRange as SettingRange,
+)
+from weaklink.harness.contracts.liveness import (
+    ClusterHealth as ClusterHealth,
+    LivenessRule as LivenessRule,
 )
 from weaklink.harness.contracts.state_machine import (
     CancelTimer as CancelTimer,
@@ -161,3 +160,4 @@ from weaklink.nemesis.actions import (
     SlowDisk as SlowDisk,
     StrobeClock as StrobeClock,
 )
+from weaklink.nemesis.tolerance import FaultLimit as FaultLimit

@@ -7,7 +7,7 @@ from itertools import combinations
 from math import ceil
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.fault_tolerance import ClusterHealth, LivenessRule
+from weaklink.harness.contracts.liveness import ClusterHealth, LivenessRule
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import ClusterLayout, CraqLimits, CraqTimeouts

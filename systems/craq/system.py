@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Options, Period
 from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait, Sleep
-from weaklink.harness.contracts.fault_tolerance import LivenessRule
+from weaklink.harness.contracts.liveness import LivenessRule
 from weaklink.harness.contracts.state_machine import (
     ASKED_TAIL,
     ClientStateMachine,

@@ -35,7 +35,7 @@ from weaklink.harness.client.coroutine import (
     SendAndWait,
     Sleep,
 )
-from weaklink.harness.contracts.fault_tolerance import LivenessRule
+from weaklink.harness.contracts.liveness import LivenessRule
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientStateMachine,

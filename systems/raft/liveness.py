@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, cast
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.fault_tolerance import ClusterHealth
+from weaklink.harness.contracts.liveness import ClusterHealth
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import RaftConfiguration

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
 from weaklink.harness.contracts.system import SystemCapabilities
+from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 _DISK_LOSS = FaultLimit(
     description="A majority of the voters must keep their disks until the others are voters "

@@ -69,16 +69,13 @@ from weaklink.harness.contracts.external_system import (
     SupportsStartHook,
     SupportsStateDump,
 )
-from weaklink.harness.contracts.fault_tolerance import (
-    STOPPED_NODE_CANNOT_LEAVE,
-    STOPPED_NODE_REMOVALS,
-)
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.drivers.live.hosts.child_env import add_package_paths
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.nemesis.actions import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role
+from weaklink.nemesis.tolerance import STOPPED_NODE_CANNOT_LEAVE, STOPPED_NODE_REMOVALS
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.services import program_operations as operations
 from weaklink.systems.services.client_config import (

@@ -56,7 +56,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import OptionError, Period
 from weaklink.harness.contracts.client_protocol import ProtocolAdapter
-from weaklink.harness.contracts.fault_tolerance import LivenessRule
+from weaklink.harness.contracts.liveness import LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
     CarriedOperations,

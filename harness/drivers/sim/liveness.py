@@ -13,8 +13,8 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.fault_tolerance import ClusterHealth, LivenessRule
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.liveness import ClusterHealth, LivenessRule
 from weaklink.harness.contracts.service_check import MIN_FAILURES
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator

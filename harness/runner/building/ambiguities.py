@@ -24,6 +24,7 @@ from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.plan.yaml_source import PlanNode
 from weaklink.harness.runner.building.components import system_factory
+from weaklink.nemesis.catalog import PARTITION
 from weaklink.nemesis.faults import REGISTRY as FAULTS
 from weaklink.nemesis.targets import (
     GroupsTarget,
@@ -86,7 +87,7 @@ def _explain_bare_list(fault: ComponentSpec) -> str:
     if all(isinstance(target, NodeSetTarget) for target in targets):
         names = tuple(dict.fromkeys(list_names(targets)))
         together = _to_yaml([NodeSetTarget(names)])
-        if fault.name != "partition":
+        if fault.name != PARTITION.name:
             forms["to affect all at once"] = together
         else:
             groups = GroupsTarget(tuple(target.names for target in targets))

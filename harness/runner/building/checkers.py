@@ -20,7 +20,7 @@ from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
-from weaklink.nemesis.validation.kinds import fault_kind
+from weaklink.nemesis.catalog import get_fault_type
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 
@@ -47,7 +47,7 @@ class CheckerBuilder:
         plan = self._plan
         checkers = self._build_workload_checkers() | self._build_data_checkers()
         checkers["faults-applied"] = self._faults_checker_class(
-            [fault_kind(fault.name) for fault in plan.nemesis],
+            [get_fault_type(fault.name).kind for fault in plan.nemesis],
             required=plan.thresholds.all_faults_applied,
             requires_overlap=True,
             nodes=self._built.nodes,

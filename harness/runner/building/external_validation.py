@@ -9,11 +9,11 @@ from weaklink.harness.base.install_hints import REMOTE_PACKAGES_PROBLEM
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.external_system import ExternalSystem, SimulationSupport
-from weaklink.harness.contracts.fault_tolerance import FUSE_FAULTS
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.driver_providers import is_driver_installed
 from weaklink.nemesis.actions import BumpClock
+from weaklink.nemesis.catalog import CORRUPT, RESET, HostNeed
 from weaklink.nemesis.targets import parse_targets
 from weaklink.nemesis.validation.kinds import iter_known_faults
 
@@ -63,18 +63,18 @@ def _explain_no_simulation(plan: Plan, system: ExternalSystem) -> str:
 def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     name = system.name
     disk_backend = plan.driver_options.get("disk_backend")
-    for path, fault, kind in iter_known_faults(plan):
-        if kind == "clock" and (message := _explain_no_clock_faults(plan, fault, system)):
+    for path, fault, fault_type in iter_known_faults(plan):
+        if fault_type.moves_clocks and (message := _explain_no_clock_faults(plan, fault, system)):
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if kind == "reset":
+        if fault_type is RESET:
             yield from check_connection_fault(path, plan, system)
-        if fault.name == "corrupt":
+        if fault.name == CORRUPT.name:
             problem = f"the record format and recovery procedure of {name!r} are unknown"
             message = (
                 f"corrupt supports only state machine systems: {problem}; use corrupt-file instead"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if fault.name in FUSE_FAULTS and disk_backend == "syscalls":
+        if HostNeed.FUSE in fault_type.needs and disk_backend == "syscalls":
             message = (
                 f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
             )

@@ -38,6 +38,7 @@ from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
 from weaklink.nemesis.schedule.package import NemesisPackage
 from weaklink.nemesis.validation.limits import may_destroy_data
+from weaklink.nemesis.validation.support import check_fault
 from weaklink.nemesis.validation.targets import TargetScope
 
 
@@ -256,7 +257,7 @@ class PlanBuilder:
     ) -> None:
         """Record an error if the system or the driver does not support a fault of the plan."""
         plan = self.plan
-        errors = list(validation.check_fault(path, fault, package, system))
+        errors = list(check_fault(path, fault, package, system))
         self._errors += errors
         is_supported = all(error.code is not OptionCode.UNSUPPORTED for error in errors)
         if is_supported and (upgrade := package.needs.new_options):

@@ -13,16 +13,13 @@ from typing import Any
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import (
-    STOPPED_NODE_CANNOT_LEAVE,
-    STOPPED_NODE_REMOVALS,
-)
 from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.plan.fuzz_options import NO_FUZZ_OPTIONS
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.system_config import without_path
+from weaklink.nemesis.tolerance import STOPPED_NODE_CANNOT_LEAVE, STOPPED_NODE_REMOVALS
 from weaklink.systems import EXTERNAL_SYSTEMS, get_system_traits
 
 

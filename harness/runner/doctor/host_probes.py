@@ -14,7 +14,6 @@ from msgspec import Struct
 
 from weaklink.harness.base import kernels
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.fault_tolerance import FUSE_FAULTS
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.drivers.live.hosts.capability_probe import (
@@ -31,6 +30,7 @@ from weaklink.harness.runner.building.libraries import require_ssh_libraries
 from weaklink.harness.runner.doctor import host_capabilities
 from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, ProbeResults
 from weaklink.harness.runner.doctor.vm_probes import examine_vm_driver
+from weaklink.nemesis.catalog import HostNeed, get_fault_type
 
 LOCAL_HOST = "this machine"
 # Placeholders that opening a remote host requires. No node is started.
@@ -73,13 +73,14 @@ def explain_unavailable_fault(name: str, *, has_relays: bool) -> str:
 
     `has_relays` says whether the program's traffic can pass through the harness.
     """
-    if name in ("partition", "packet") and not has_relays:
+    needs = get_fault_type(name).needs
+    if HostNeed.LINK_CONTROL in needs and not has_relays:
         return _explain_missing("networks-as-local") or _explain_missing("nft")
-    if name in ("bump-clock", "strobe-clock"):
+    if HostNeed.CLOCK_SHIMS in needs:
         return _explain_missing("shims")
-    if name in FUSE_FAULTS:
+    if HostNeed.FUSE in needs:
         return _explain_missing_fuse()
-    if name in ("lose-unsynced", "torn-write") and _explain_missing_fuse():
+    if HostNeed.WRITE_TRACKING in needs and _explain_missing_fuse():
         return _explain_missing("seccomp")
     return ""
 
@@ -89,11 +90,12 @@ def explain_unavailable_guest_fault(name: str, *, has_relays: bool) -> str:
 
     The guest has its own kernel and its own root user, so only this machine's programs matter.
     """
-    if name in ("partition", "packet") and not has_relays:
+    needs = get_fault_type(name).needs
+    if HostNeed.LINK_CONTROL in needs and not has_relays:
         return "" if shutil.which("nft", path=search_path()) else "nft is not installed"
-    if name in ("bump-clock", "strobe-clock"):
+    if HostNeed.CLOCK_SHIMS in needs:
         return _explain_missing("shims")
-    if name in FUSE_FAULTS:
+    if HostNeed.FUSE in needs:
         return _explain_unbuilt_fuse()
     return ""
 

@@ -29,11 +29,15 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     sample_declared_fault,
 )
 from weaklink.nemesis.actions import CORRUPT_FILE, TRIGGER_NODE
-from weaklink.nemesis.catalog import FAULT_ALIASES, STANDARD_FAULTS, get_declared_name
+from weaklink.nemesis.catalog import (
+    FAULT_ALIASES,
+    STANDARD_FAULTS,
+    get_declared_name,
+    get_fault_type,
+)
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.nemesis.targets import ONE_OF, to_explicit_form
-from weaklink.nemesis.validation.kinds import fault_kind
 
 # Sampled more often than the others.
 FAVORED_KINDS = ("partition", "partition", "kill", "membership")
@@ -129,7 +133,7 @@ class FaultSampler:
             return self._sample_declared_fault(kind)
 
         fault = rng.choice(base_faults)
-        if fault_kind(kind) not in RESCHEDULABLE_KINDS or rng.random() < 0.3:
+        if get_fault_type(kind).kind not in RESCHEDULABLE_KINDS or rng.random() < 0.3:
             return fault
         if kind in FAULT_VARIATIONS:
             return FAULT_VARIATIONS[kind].vary(fault, self, rng)

@@ -46,7 +46,13 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     sample_declared_fault,
 )
 from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
-from weaklink.nemesis.catalog import STANDARD_FAULTS, get_declared_name
+from weaklink.nemesis.catalog import (
+    STANDARD_FAULTS,
+    DataEffect,
+    FaultDuration,
+    get_declared_name,
+    list_fault_names,
+)
 from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RARE
 from weaklink.nemesis.targets import TOGETHER
 
@@ -60,8 +66,8 @@ MAX_MEASURED_OUTAGE = 12_000  # A slower failover would not slow the pace any fu
 FEATURED_FAULTS = 3  # Per run.
 TASK_REPETITIONS = (1.5, 5)  # How often each background task runs.
 MIN_BULK_LOAD_TIME = 8000  # For how long a node stays away while the others take a bulk load.
-POWER_FAILURES = ("lose-unsynced", "torn-write")
-INSTANT_FAULTS = (MAINTENANCE, "transfer")
+POWER_FAILURES = list_fault_names(lambda fault: fault.data_effect is DataEffect.LOSES_UNSYNCED)
+INSTANT_FAULTS = list_fault_names(lambda fault: fault.duration is FaultDuration.INSTANT)
 
 Strategy = Callable[[FollowUpSampler], list[ComponentSpec]]
 

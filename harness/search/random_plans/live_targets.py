@@ -7,7 +7,6 @@ from random import Random
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
@@ -24,6 +23,7 @@ from weaklink.nemesis.targets import (
     name_nodes,
     parse_targets,
 )
+from weaklink.nemesis.tolerance import FaultLimit
 
 MIN_SIZE_WITH_MINORITY = 3
 SHARD_WEIGHT = 6  # Shards hold the data and the open transactions, so they get most faults.

@@ -5,11 +5,11 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import FUSE_FAULTS
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.live_schedule import POWER_FAILURES
+from weaklink.nemesis.catalog import HostNeed, get_fault_type
 
 STRICT_PROBABILITY = 0.25  # A failure on a common file system is worth more, so most runs seek one.
 
@@ -35,6 +35,6 @@ def may_have_strict_directories(base: ResolvedPlan) -> bool:
     plan = base.plan
     if "strict_directories" in plan.driver_options:
         return bool(plan.driver_options["strict_directories"])
-    if not plan.fuzz.excluded_faults.keys().isdisjoint(FUSE_FAULTS):  # FUSE may be unavailable.
-        return False
+    if any(HostNeed.FUSE in get_fault_type(name).needs for name in plan.fuzz.excluded_faults):
+        return False  # FUSE may be unavailable.
     return isinstance(base.system, ExternalSystem) and base.system.capabilities.syncs_directories

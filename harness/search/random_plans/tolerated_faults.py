@@ -12,19 +12,22 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, STALL
-from weaklink.nemesis.catalog import get_declared_name
+from weaklink.nemesis.catalog import (
+    AdminRequest,
+    get_declared_name,
+    get_fault_type,
+    list_fault_names,
+)
 from weaklink.nemesis.targets import to_explicit_form
+from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
-from weaklink.nemesis.validation.kinds import fault_kind
 
-RECONFIGURATIONS = ("membership", "transfer", "move-shards")
-CLOCK_FAULTS = ("bump-clock", "strobe-clock")
+RECONFIGURATIONS = list_fault_names(lambda fault: fault.request is AdminRequest.CHANGE)
 # The entries of a plan that destroy a node's data. Each is applied to one node at a time.
 DISK_LOSSES = {
     "wipe": ComponentSpec("kill", {"wipe": True}),
@@ -49,7 +52,9 @@ def find_tolerated_faults(
     names = list_default_faults(system)
     for fault in base_faults:
         name = get_declared_name(fault.name, fault.options)
-        if name not in DISK_LOSSES and fault_kind(fault.name) not in ("clock", "disk", STALL):
+        fault_type = get_fault_type(name)
+        is_risky = name in DISK_LOSSES or fault_type.moves_clocks or fault_type.acts_on_disks
+        if not is_risky and name != STALL:
             names.append(name)
     return {name: NO_LIMIT for name in names if name not in capabilities.excluded_faults}
 
@@ -61,7 +66,7 @@ def is_reusable(fault: ComponentSpec, tolerated: Mapping[str, FaultLimit]) -> bo
         return False
     if tolerated[name].minority_only:
         return False
-    return name not in CLOCK_FAULTS or tolerated[name].max_clock_step is None
+    return not get_fault_type(name).moves_clocks or tolerated[name].max_clock_step is None
 
 
 def sample_declared_fault(

@@ -23,9 +23,9 @@ from weaklink.harness.search.shrinker.plan_times import (
     get_fault_end,
     get_fault_start,
 )
+from weaklink.nemesis.catalog import FaultScope, Tolerance, get_fault_type
 
 READ_OPS = ("read", "exists", "getData", "getChildren")
-MERGEABLE_FAULTS = ("partition", "packet", "slow", "pause", "kill")
 MAX_MERGED_DURATION = 3 * SECOND
 
 
@@ -113,6 +113,13 @@ def normalize_weights(weights: Sequence[float], expected_count: float) -> list[f
     return [min(0.5, expected_count * weight / total) for weight in weights]
 
 
+def _is_mergeable(fault: ComponentSpec) -> bool:
+    """Return whether one long injection of the fault can stand for several short ones."""
+    fault_type = get_fault_type(fault.name, fault.options)
+    is_rolling = fault_type.scope is FaultScope.NODES_IN_TURN
+    return fault_type.tolerance is Tolerance.STANDARD and not is_rolling
+
+
 def merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     """Return the run's plan with several faults of one kind merged into a longer one.
 
@@ -126,10 +133,10 @@ def merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     timed = [
         fault
         for fault in faults
-        if fault.name in MERGEABLE_FAULTS and {"at", "duration"} <= set(fault.options)
+        if _is_mergeable(fault) and {"at", "duration"} <= set(fault.options)
     ]
     kinds = Counter(fault.name for fault in timed)
-    candidates = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
+    candidates = [fault for fault in timed if kinds[fault.name] > 1]
     if not candidates or plan_info.driver_kind(run.plan) is not DriverKind.SIM:
         return None
 

@@ -21,7 +21,8 @@ from weaklink.harness.search.shrinker.plan_times import (
     floor_to_ms,
     get_fault_start,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
+from weaklink.nemesis.actions import CORRUPT_FILE, TRIGGER_NODE
+from weaklink.nemesis.catalog import FaultDuration, get_fault_type
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES, is_disturbing, nemesis_events
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import (
@@ -42,7 +43,6 @@ from weaklink.nemesis.targets import (
     parse_targets,
 )
 
-MOMENTARY_FAULTS = (MAINTENANCE, "transfer")  # These are over once they have been applied.
 SEGMENT_NUMBER = re.compile(r"\b0*\d{1,2}\b")  # A short run fills fewer than a hundred.
 
 
@@ -111,7 +111,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
             faults.append(_make_explicit_fault(entries[name], active.pop(name), end))
 
     for name, injection in active.items():
-        is_over = entries[name].name in MOMENTARY_FAULTS and not plan.driver.is_simulated
+        is_over = _is_instant(entries[name]) and not plan.driver.is_simulated
         end = injection.applied_at + MS if is_over else history.end_time
         faults.append(_make_explicit_fault(entries[name], injection, end))
     return tuple(fault for _, fault in sorted(faults, key=lambda pair: pair[0]))
@@ -120,6 +120,10 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
 def get_targets(fault: ComponentSpec) -> tuple[Target, ...]:
     """Return the targets of a fault. A user's fault has none, whatever its options are called."""
     return () if is_import_path(fault.name) else parse_targets(fault.options)
+
+
+def _is_instant(fault: ComponentSpec) -> bool:
+    return get_fault_type(fault.name).duration is FaultDuration.INSTANT
 
 
 def _find_live_bursts(plan: Plan, history: History) -> list[str]:
@@ -136,7 +140,7 @@ def _find_live_bursts(plan: Plan, history: History) -> list[str]:
         name
         for name, entry in zip(list_package_names(plan), plan.nemesis, strict=True)
         if name in applied
-        and entry.name in MOMENTARY_FAULTS
+        and _is_instant(entry)
         and {"at", "every", "until"} <= entry.options.keys()
         and parse_duration(entry.options["every"]) < LIVE_MARGIN
     ]

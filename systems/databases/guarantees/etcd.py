@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
+from weaklink.nemesis.tolerance import FaultLimit
 from weaklink.systems.databases.guarantees.faults import (
     CLUSTER_FAULTS,
     declare_faults,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
+from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 NETWORK_FAULTS = ("partition", "packet")
 CLOCK_JUMPS = ("bump-clock", "strobe-clock")

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.client.sql_operations import get_checked_level
 from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
+from weaklink.nemesis.tolerance import FaultLimit
 from weaklink.systems.databases.database_options import MariaDbOptions
 from weaklink.systems.databases.guarantees.faults import (
     CRASHES,

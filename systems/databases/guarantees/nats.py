@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.contracts.guarantees import Guarantee, SafeValues
+from weaklink.nemesis.tolerance import FaultLimit
 from weaklink.systems.databases.database_options import NatsOptions
 from weaklink.systems.databases.guarantees.faults import (
     CLOCK_JUMPS,

@@ -11,7 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.harness.contracts.fault_tolerance import FaultLimit
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -33,6 +32,7 @@ from weaklink.harness.search.search_space import (
     describe_untested_faults,
     list_searched_faults,
 )
+from weaklink.nemesis.tolerance import FaultLimit
 
 CACHE = "per_node.cache.default"
 PROGRAM = {

@@ -22,11 +22,10 @@ from weaklink.harness.contracts.driver import InjectCommand, WakeCommand
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op, invoke, observation
 from weaklink.nemesis.actions import HealLinks, KillNode, Role, StartNode
-from weaklink.nemesis.catalog import find_fault_kind
+from weaklink.nemesis.catalog import find_fault_kind, get_fault_type
 from weaklink.nemesis.faults import REGISTRY
 from weaklink.nemesis.faults.options import FaultConflicts
 from weaklink.nemesis.schedule.package import compose_packages
-from weaklink.nemesis.validation.kinds import fault_kind
 
 TARGETS = ("one", "minority", "majority", "leader", "follower", "primaries", "all", ["n1", "n2"])
 FAULTS = ("partition", "kill", "pause", "packet", "slow", "restart", "upgrade", "restore")
@@ -260,7 +259,7 @@ def test_every_fault_has_a_registered_kind():
         assert (
             kind and begin.f in kind.start_ops and fault_package.final_generator.f in kind.end_ops
         ), fault
-        assert fault_kind(fault) == kind.name
+        assert get_fault_type(fault).kind == kind.name
 
 
 def test_composition_requires_union_of_capabilities():

@@ -26,12 +26,13 @@ from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building import build, components, validation
+from weaklink.harness.runner.building import build, components, plan_builder
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.nemesis.actions import DropLinks, HealLinks
 from weaklink.nemesis.faults import REGISTRY as FAULTS
+from weaklink.nemesis.validation.support import check_fault
 from weaklink.systems.toy import ToySystem
 
 
@@ -345,9 +346,7 @@ def build_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(
         "weaklink.nemesis.faults.process.pause_fault", record_calls("fault", FAULTS["pause"])
     )
-    monkeypatch.setattr(
-        validation, "check_fault", record_calls("validated", validation.check_fault)
-    )
+    monkeypatch.setattr(plan_builder, "check_fault", record_calls("validated", check_fault))
     return log
 
 

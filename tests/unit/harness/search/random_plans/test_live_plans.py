@@ -20,7 +20,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalCapabilities, ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -36,6 +35,7 @@ from weaklink.harness.search.random_plans.run_size import LiveRunLength
 from weaklink.harness.search.random_plans.tolerated_faults import list_maintenance_tasks
 from weaklink.harness.store.run_result import RunResult
 from weaklink.nemesis.catalog import STANDARD_FAULTS
+from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 
 class UndeclaredStore(ExternalSystem):
