@@ -15,8 +15,8 @@ from weaklink.harness.base.options import Count, Duration, PositiveDuration
 from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import FAIL, OK, Op, ok
-from weaklink.workloads.register import FeedbackGenerator
+from weaklink.harness.history.op import OK, Op, ok
+from weaklink.workloads.lock_holds import HoldScheduler
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     RETRY_DELAY,
     LockOpGenerator,
@@ -26,11 +26,12 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
+WORK_TIME = 20 * MS
 RELEASE_RETRY_TIMEOUT = 5 * SECOND  # How long to retry a release that was never delivered.
 
 
 class MutexSettings(Struct, frozen=True):
-    """How long a client holds the lock, in nanoseconds."""
+    """How long the operation `work` takes, in nanoseconds."""
 
     hold_time: Nanos
 
@@ -47,9 +48,6 @@ class MutexClient(OpAdapter):
             return ok(op)
         if op.f == "acquire":
             acquired: Op = yield SubOp("acquire", key=op.key)
-            if acquired.type == FAIL:
-                # Back off, so that the current holder gets a chance to release the lock.
-                yield RecipeSleep(2 * RETRY_DELAY)
             self._token = acquired.value
             return (
                 complete_ok(op, acquired.value, acquired)
@@ -70,29 +68,37 @@ class MutexOptions(WorkloadOptions):
 
     Attributes:
         keys: The number of locks.
-        hold_time: How long a client holds a lock.
+        hold_time: How long a client holds a lock. By default, holds vary: some span a fault, and
+            some outlast the lease.
         lease: The time after which a lock expires, or `session` if it is released when its
             holder's connection closes. By default a lock never expires.
+        fencing: Whether `acquire` returns a fencing token, which must increase with each holder.
     """
 
     keys: Count = 1
-    hold_time: Duration = 20 * MS
+    hold_time: Duration | UnsetType = UNSET
     lease: Literal["session"] | PositiveDuration | UnsetType = UNSET
+    fencing: bool = False
 
 
 def build_lock_workload(options: MutexOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of clients that take turns holding a lock."""
     keys = numbered_keys(options.keys)
     lease = options.lease if isinstance(options.lease, int) else None
+    is_session_bound = options.lease == "session"
     source = LockOpGenerator(keys, ["work"], rng)
+    # A fault may end a session unnoticed, and the release may succeed all the same.
+    varies_holds = options.hold_time is UNSET and not is_session_bound
+    settings = MutexSettings(WORK_TIME if options.hold_time is UNSET else options.hold_time)
+    checker = MutexChecker(lease, session_bound=is_session_bound, fencing=options.fencing)
     return Workload(
         name="lock",
         required_operations=frozenset({"acquire", "release"}),
-        generator=FeedbackGenerator(source, gen.to_generator(source)),
+        generator=HoldScheduler(source, len(nodes), lease, varies_holds=varies_holds),
         final_generator=gen.to_generator(source.next_final_release),
-        checkers={"lock": MutexChecker(lease, session_bound=options.lease == "session")},
-        wrap_client=RecipeClientWrapper(MutexClient, MutexSettings(options.hold_time)),
+        checkers={"lock": checker},
+        wrap_client=RecipeClientWrapper(MutexClient, settings),
         workload_operations=frozenset({"acquire", "release"}),
-        service_sequence=source.make_service_sequence(0 if options.lease == "session" else lease),
+        service_sequence=source.make_service_sequence(0 if is_session_bound else lease),
         keys=len(keys),
     )

@@ -1,268 +1,146 @@
-"""The workloads `queue`, `total-queue` and `unordered-queue`. The last two are Jepsen's.
+"""The `queue` workload.
 
-On a system without queues, each queue is emulated as a list that logs its puts and takes.
+A dequeue with an unknown outcome may have removed any one value, so it excuses one that the queue
+has lost. The workload therefore sends few dequeues to a node that does not answer, and keeps more
+values in the queue than such dequeues can explain.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from itertools import count
 from random import Random
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from weaklink.checker.workloads.queues import TotalQueueChecker, UnorderedQueueChecker
+from weaklink.checker.workloads.queues import QueueChecker
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.service_check import (
-    MAX_BACKLOG,
-    ServiceSequence,
-    ServiceStep,
-    ServiceSteps,
-)
+from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
-from weaklink.harness.generator.base import thread_mask
+from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
-from weaklink.workloads.register import retry_final_reads
-from weaklink.workloads.zookeeper_recipes.critical_section import (
-    OpAdapter,
-    complete_ok,
-    propagate_failure,
-)
+from weaklink.harness.history.op import INFO, INVOKE, Op, invoke
+from weaklink.workloads.jepsen_queues import QueueOptions, build_total_queue_workload
+from weaklink.workloads.queue_drain import QueueLedger, drain_queues
 
-PUT = "put"
-TAKE = "take"
-ACK = "got"
+MIN_BACKLOG = 100  # In all queues together.
+FILLING_PUT_RATIO = 0.7
+EMPTYING_PUT_RATIO = 0.4
+MAX_PENDING_DEQUEUES = 3  # For each node. A fault leaves their outcomes unknown.
 
 
-class LogBackedQueueClient(OpAdapter):
-    """A client that emulates a queue on an append-only list.
+class QueueOpGenerator:
+    """A generator of enqueues and dequeues, which maintains a backlog unless `put_ratio` is set."""
 
-    To dequeue, it appends a take entry with a unique ID, and replays the log to find the value that
-    was then at the head of the queue. A second entry acknowledges the value. If a response is lost,
-    the take stays unacknowledged, and the final drain returns its value.
-    """
+    wants_events = True
 
-    _take_count = 0
+    def __init__(
+        self, ledger: QueueLedger, put_ratio: float | UnsetType, node_count: int, rng: Random
+    ) -> None:
+        self._ledger = ledger
+        self._put_ratio = put_ratio
+        self._node_count = node_count
+        self._rng = rng
+        self._values = count(1)
+        self._dequeuers = 0  # The bit mask of the threads whose latest request is a dequeue.
+        self._silent_nodes: set[int] = set()  # Those whose latest request had an unknown outcome.
+        self._last_checked: dict[Any, Any] = {}  # What the service check last got from each queue.
 
-    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Run an `enqueue`, `dequeue` or `drain` operation."""
-        if op.f == "dequeue":
-            return (yield from self._dequeue(op))
-        is_enqueue = op.f == "enqueue"
-        micro_op = ["append", op.key, [PUT, op.value]] if is_enqueue else ["r", op.key, None]
-        response: Op = yield SubOp("txn", [micro_op])
-        if response.type != OK:
-            return propagate_failure(op, response)
-        if is_enqueue:
-            return complete_ok(op, op.value, response)
-        queued, unacked = replay_queue_log(response.value[0][2] or ())
-        return complete_ok(op, [*unacked.values(), *queued], response)
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit an operation on a random queue."""
+        keys = self._ledger.keys
+        if not ctx.free:
+            return gen.PENDING, self
+        key = keys[int(self._rng.random() * len(keys))]
+        dequeue = gen.fill_in_op(invoke("dequeue", key=key), ctx)
+        assert dequeue is not None
+        if self._rng.random() >= self._choose_put_ratio(dequeue, ctx):
+            return dequeue, self
+        return replace(dequeue, f="enqueue", value=next(self._values)), self
 
-    def _dequeue(self, op: Op) -> RecipeCoroutine:
-        """Dequeue one value. Complete with None if the queue was empty."""
-        self._take_count += 1
-        take_id = f"{self.client_id}-{self._take_count}"
-        response: Op = yield SubOp(
-            "txn", [["append", op.key, [TAKE, take_id]], ["r", op.key, None]]
-        )
-        if response.type != OK:
-            return propagate_failure(op, response)
-        _, unacked = replay_queue_log(response.value[1][2])
-        if take_id in unacked:
-            yield SubOp("txn", [["append", op.key, [ACK, take_id]]])
-        return complete_ok(op, unacked.get(take_id), response)
+    def _choose_put_ratio(self, dequeue: Op, ctx: gen.Context) -> float:
+        """Return the probability with which an enqueue takes the place of `dequeue`."""
+        if self._put_ratio is not UNSET:
+            return self._put_ratio
+        pending = bit_indices(self._dequeuers & ctx.all & ~ctx.free)
+        excuses = self._ledger.unknown_dequeues[dequeue.key] + len(pending)
+        backlog = len(self._ledger.awaited[dequeue.key]) - excuses
+        target = max(1, MIN_BACKLOG // len(self._ledger.keys)) + 2 * excuses
+
+        node = self._find_node(ctx.thread_bit(dequeue.process))
+        pending_here = sum(self._find_node(bit) == node for bit in pending)
+        is_risky = node in self._silent_nodes or pending_here >= MAX_PENDING_DEQUEUES
+        # A system that is merely slow must not get a backlog that takes too long to drain.
+        if is_risky and backlog < 3 * target:
+            return 1.0
+        return FILLING_PUT_RATIO if backlog < target else EMPTYING_PUT_RATIO
+
+    def _find_node(self, thread_bit: int) -> int:
+        return (thread_bit - 1) % self._node_count
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Record a client's request or its outcome."""
+        if not event.is_client:
+            return self
+        self._ledger.record(event)
+        bit = ctx.thread_bit(event.process)
+        self._dequeuers &= ~(1 << bit)
+        if event.type == INVOKE:
+            if event.f == "dequeue":
+                self._dequeuers |= 1 << bit
+        elif event.type == INFO:
+            self._silent_nodes.add(self._find_node(bit))
+        else:
+            self._silent_nodes.discard(self._find_node(bit))
+        return self
+
+    def make_enqueue(self, key: Any) -> Op:
+        """Return an enqueue of a new value."""
+        return invoke("enqueue", next(self._values), key=key)
+
+    def check_service(self, key: Any) -> ServiceSteps:
+        """Enqueue a value and dequeue one, which leaves the backlog as long as it was."""
+        enqueue = yield ServiceStep(lambda: self.make_enqueue(key))
+        # A value may come twice, but the queue must then move on.
+        stale = (None, self._last_checked.get(key))
+        dequeue = yield ServiceStep(invoke("dequeue", key=key), lambda value: value not in stale)
+        self._last_checked[key] = dequeue.result
+        self._ledger.record_delay(dequeue.invoke.time - enqueue.end_time)
 
 
-def replay_queue_log(log: Iterable[Sequence[Any]]) -> tuple[deque[Any], dict[str, Any]]:
-    """Replay a log of puts, takes and acknowledgments, and return the queue's final state.
-
-    Returns:
-        The values that are still queued, and the values that were taken but not acknowledged, by
-            the ID of the take.
-
-    >>> log = [["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]]
-    >>> replay_queue_log(log)
-    (deque([7]), {'a': 5, 'c': 6})
-    >>> replay_queue_log([["put", 5], ["take", "a"], ["got", "a"]])
-    (deque([]), {})
-    """
-    queued: deque[Any] = deque()
-    unacked: dict[str, Any] = {}
-    for action, value in log:
-        if action == PUT:
-            queued.append(value)
-        elif action == ACK:
-            unacked.pop(value, None)
-        elif queued:
-            unacked[value] = queued.popleft()
-    return queued, unacked
-
-
-class QueueOptions(WorkloadOptions):
-    """Enqueue and dequeue unique values.
+class DrainedQueueOptions(WorkloadOptions):
+    """Enqueue and dequeue unique values, and check that each is delivered exactly once.
 
     Attributes:
         keys: The number of queues.
-        put_ratio: The fraction of operations that enqueue.
-    """
-
-    keys: Count = 4
-    put_ratio: Probability = 0.5
-
-
-def _make_queue_factory(
-    name: str, checker: Checker, *, drain_at_end: bool
-) -> Callable[..., Workload]:
-    """Return a factory for the queue workload `name`.
-
-    With `drain_at_end`, the workload reads all remaining values at the end of the run.
-    """
-
-    def build_workload(options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-        keys = numbered_keys(options.keys)
-        put_ratio = options.put_ratio
-        values = count(1)
-
-        def next_op(ctx: gen.Context) -> Op:
-            key = keys[int(rng.random() * len(keys))]
-            if rng.random() < put_ratio:
-                return invoke("enqueue", next(values), key=key)
-            return invoke("dequeue", key=key)
-
-        def check_service(key: int) -> ServiceSteps:
-            enqueue = yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
-            seen: list[Any] = [None]  # A value may come twice, but the queue must then move on.
-            while len(seen) <= MAX_BACKLOG and enqueue.invoke.value not in seen:
-                dequeue = yield ServiceStep(
-                    invoke("dequeue", key=key), lambda value: value not in seen
-                )
-                seen.append(dequeue.result)
-            if drain_at_end:  # Draining an empty queue would not show whether the drain works.
-                yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
-
-        drains = [invoke("drain", key=key) for key in keys]
-        return Workload(
-            name=name,
-            required_operations=frozenset({"txn"}),
-            generator=gen.to_generator(next_op),
-            supports_pinned_clients=True,
-            final_generator=retry_final_reads(drains) if drain_at_end else None,
-            checkers={name: checker},
-            wrap_client=LogBackedQueueClient,
-            workload_operations=frozenset({"enqueue", "dequeue"}),
-            native_operations=frozenset({"enqueue", "dequeue", "drain"}),
-            keys=len(keys),
-            service_sequence=ServiceSequence(check_service, lambda: keys),
-        )
-
-    return build_workload
-
-
-build_total_queue_workload = _make_queue_factory(
-    "total-queue", TotalQueueChecker(), drain_at_end=True
-)
-build_unordered_queue_workload = _make_queue_factory(
-    "unordered-queue", UnorderedQueueChecker(), drain_at_end=False
-)
-
-
-class DrainQueuesGenerator(Struct, frozen=True):
-    """A generator that dequeues from each queue in turn until it is empty.
-
-    Attributes:
-        keys: The queues that remain. The first is being drained.
-        pending: The generator that retries the current dequeue.
-        repeats_left: How many more duplicate values to accept before giving up on this queue.
-        seen_values: The values dequeued from this queue so far, as strings.
-    """
-
-    keys: tuple[Any, ...]
-    pending: gen.Generator | None = None
-    repeats_left: int = 100
-    seen_values: frozenset[str] = frozenset()
-
-    wants_events = True
-
-    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """Emit the next dequeue, retrying it until it gets a response."""
-        if not self.keys:
-            return None
-        dequeue = self.pending or retry_final_reads([invoke("dequeue", key=self.keys[0])])
-        step = dequeue.op(ctx)
-        if step is None:  # All attempts failed, so skip this queue.
-            return DrainQueuesGenerator(self.keys[1:]).op(ctx)
-        return step[0], replace(self, pending=step[1])
-
-    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Move on to the next queue once the current one is empty."""
-        if self.pending is None or not event.is_client:
-            return self
-        if event.type == OK and event.value is not None:
-            value = str(event.value)
-            repeats_left = self.repeats_left
-            if value in self.seen_values:
-                repeats_left -= 1
-            if repeats_left:
-                return DrainQueuesGenerator(
-                    self.keys, None, repeats_left, self.seen_values | {value}
-                )
-        if event.type == OK or (event.type == FAIL and event.code == "empty"):
-            return DrainQueuesGenerator(self.keys[1:])
-        return replace(self, pending=self.pending.update(ctx, event))
-
-
-class OnServedClient(Struct, frozen=True):
-    """Runs a generator on one client thread, and moves to the next whenever a request fails.
-
-    The first client's node may be a follower that refuses these requests.
-    """
-
-    inner: gen.Generator
-    thread: int = 0
-
-    wants_events = True
-
-    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """Emit the wrapped generator's next op on the current thread."""
-        step = self.inner.op(ctx.restrict(thread_mask([self.thread])))
-        return None if step is None else (step[0], replace(self, inner=step[1]))
-
-    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Pass on a history event, and change the thread if it is a failed request."""
-        thread = self.thread
-        if event.is_client and event.type in (FAIL, INFO) and event.code != "empty":
-            thread = (thread + 1) % (len(ctx.processes) - 1)
-        return OnServedClient(self.inner.update(ctx, event), thread)
-
-
-class DrainedQueueOptions(QueueOptions):
-    """Enqueue and dequeue unique values, and check that none is lost.
-
-    Attributes:
-        duplicates: Allow a value to be dequeued twice, as at-least-once queues do.
+        put_ratio: The fraction of operations that enqueue. By default it varies, so that the queue
+            holds more values than dequeues with an unknown outcome can have removed.
+        duplicates: Allow a value to be dequeued twice, as at-least-once queues do. The default is
+            false, except on `rabbitmq`.
     """
 
     keys: Count = 1
-    duplicates: bool = True
+    put_ratio: Probability | UnsetType = UNSET
+    duplicates: bool | UnsetType = UNSET
 
 
 def build_queue_workload(
     options: DrainedQueueOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build the `queue` workload. Unlike `total-queue`, it drains the queues with `dequeue`."""
-    base = build_total_queue_workload(options, nodes=nodes, rng=rng)
+    ledger = QueueLedger(numbered_keys(options.keys))
+    source = QueueOpGenerator(ledger, options.put_ratio, len(nodes), rng)
     return replace(
-        base,
+        build_total_queue_workload(QueueOptions(keys=options.keys), nodes=nodes, rng=rng),
         name="queue",
-        final_generator=OnServedClient(DrainQueuesGenerator(tuple(numbered_keys(options.keys)))),
-        checkers={"queue": TotalQueueChecker(duplicates=options.duplicates)},
+        generator=source,
+        final_generator=drain_queues(ledger, source.make_enqueue, len(nodes)),
+        checkers={"queue": QueueChecker(duplicates=options.duplicates is True)},
         native_operations=frozenset({"enqueue", "dequeue"}),
+        service_sequence=ServiceSequence(
+            source.check_service, lambda: ledger.keys, on_completion=ledger.record
+        ),
     )

@@ -8,6 +8,7 @@ found is then in `observed`. Any other failure implies nothing about the value.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import count
 from math import isclose
 from random import Random
@@ -20,12 +21,14 @@ from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.options import Count, Options, Probability
+from weaklink.harness.base.options import Count, OptionCode, OptionError, Options, Probability
 from weaklink.harness.client.served import Outcome, classify_outcome
 from weaklink.harness.contracts.service_check import ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import ValueSize, Workload, key_node_pairs
+from weaklink.harness.generator.script import EventTap
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
+from weaklink.workloads.cold_keys import ColdKeys, list_checkpoint_reads
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool, KeyPoolOptions
 from weaklink.workloads.level_option import IsolationLevels
 
@@ -274,6 +277,11 @@ class RegisterMixOptions(ReadRoutingOptions):
         keys: The number of registers that are active at a time.
         read_ratio: The fraction of operations that are reads.
         delete_ratio: The fraction of updates that delete the register, which then reads as null.
+            The default is 0.2 if the system can delete, and is your own or runs episodes.
+            Otherwise it is 0.
+        cold_ratio: The fraction of writes and deletes that go to cold keys, which are updated only
+            once or twice. The default is 0.15 for your own programs and with episodes, unless the
+            plan chooses the keys. Otherwise it is 0.
         read_mode: Passed on to the system. With `sync`, ZooKeeper syncs before each read.
         value_size: The size of each written value, such as `100KB`. The history still has only its
             number.
@@ -281,9 +289,16 @@ class RegisterMixOptions(ReadRoutingOptions):
 
     keys: Count = 5
     read_ratio: Probability = 0.5
-    delete_ratio: Probability = 0.0
+    delete_ratio: Probability | UnsetType = UNSET
+    cold_ratio: Probability | UnsetType = UNSET
     read_mode: Literal["plain", "sync"] | UnsetType = UNSET
     value_size: ValueSize = 0
+
+    def find_errors(self) -> Iterator[OptionError]:
+        has_one_key = self.keys == 1 and self.writes_per_key is UNSET
+        if self.cold_ratio and (has_one_key or self.writes_per_key == "unlimited"):
+            message = "cold keys are new keys, but this workload never replaces its keys"
+            yield OptionError(("cold_ratio",), message, OptionCode.CONFLICT)
 
 
 class RegisterOptions(RegisterMixOptions):
@@ -292,16 +307,27 @@ class RegisterOptions(RegisterMixOptions):
     Attributes:
         level: The consistency level to check instead of linearizability, such as `causal` or
             `read-your-writes`. Separate several with commas. The check is then named `consistency`.
+        cas_ratio: The fraction of writes that become compare-and-sets, none of which expects null.
+            The default is 0.5 if your own client defines `cas`, and otherwise 0.
     """
 
     level: IsolationLevels | None = None
+    cas_ratio: Probability | UnsetType = UNSET
+
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
+        if self.cas_ratio and self.level is not None:
+            message = "a compare-and-set can only be checked for linearizability: remove `level`"
+            yield OptionError(("cas_ratio",), message, OptionCode.CONFLICT)
 
 
 def build_register_workload(
     options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload of reads and writes."""
-    workload = _build_workload("register", nodes, rng, options, cas_ratio=0.0)
+    workload = _build_workload("register", nodes, rng, options, options.cas_ratio or 0.0)
+    if options.cas_ratio:
+        return replace(workload, generator=gen.map(replace_null_cas_with_write, workload.generator))
     if options.level is None:
         return workload
     from weaklink.checker.transactions import TransactionChecker  # It is slow to import.
@@ -343,11 +369,14 @@ def _build_workload(
     """Build a register workload in which `cas_ratio` of the updates are compare-and-sets."""
     pool = KeyPool(options, REGISTER_WRITES_PER_KEY, rng)
     read_ratio = options.read_ratio
-    mix = RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio), options.delete_ratio)
+    mix = RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio), options.delete_ratio or 0.0)
     source = RegisterOpGenerator(pool, mix, rng)
     ops: Any = gen.to_generator(source)
     if cas_ratio or pool.replaces_keys:
         ops = FeedbackGenerator(source, ops)
+    cold = ColdKeys(pool, options.cold_ratio or 0.0, rng)
+    if options.cold_ratio:
+        ops = EventTap(gen.map(cold.redirect, ops), cold.on_event)
     ops, roles = route_reads(ops, options, pool, nodes, rng)
     model: Any = CasRegisterModel() if cas_ratio else RegisterModel()
     required_ops = {"read", "write"}
@@ -361,6 +390,7 @@ def _build_workload(
         generator=ops,
         supports_pinned_clients=True,
         final_generator=read_keys_on_each_node(pool, nodes),
+        checkpoint_reads=partial(list_checkpoint_reads, pool, cold, nodes, rng),
         checkers={"linearizable": LinearizabilityChecker(model, require_unique_values=True)},
         system_options={"read_mode": options.read_mode} if options.read_mode else {},
         roles=roles,

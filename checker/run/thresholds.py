@@ -18,7 +18,9 @@ from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.client.served import (
     PLAIN_READ_OPS,
     WRITING_TXN,
+    Outcome,
     classify_operation,
+    classify_outcome,
     is_local,
     is_read_micro_op,
 )
@@ -32,7 +34,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
 from weaklink.nemesis.recorded.intervals import QuorumLoss, find_fault_intervals, find_quorum_losses
@@ -69,6 +71,11 @@ def _find_broken_operation(history: History) -> str:
         if len(calls) >= _MANY_ATTEMPTS and not any(call.is_ok for call in calls):
             return kind
     return ""
+
+
+def _is_denied_lock(call: Call) -> bool:
+    """Return whether a lock was denied, which is all that a system can do while it is held."""
+    return call.invoke.f == "acquire" and classify_outcome(call.last_op) is Outcome.REJECTED
 
 
 def _format_thresholds(counts: Mapping[str, int]) -> str:
@@ -237,7 +244,7 @@ class ThresholdChecker(StagedChecker):
         ok_times = sorted(
             call.end_time
             for call in list_workload_calls(history)
-            if call.is_ok and not is_local(call.invoke)
+            if (call.is_ok and not is_local(call.invoke)) or _is_denied_lock(call)
         )
         counts = {}
         stopping_faults = []

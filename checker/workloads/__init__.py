@@ -35,6 +35,7 @@ OTHER_CHECKERS: dict[str, str] = {
     "g-set": "weaklink.checker.workloads.sets:SetFullChecker",
     "pn-counter": "weaklink.checker.workloads.maelstrom:FinalSumChecker",
     "lock": "weaklink.checker.workloads.mutex:MutexChecker",
+    "queue": "weaklink.checker.workloads.queues:QueueChecker",
     "lost-writes": "weaklink.checker.run.lost_writes:LostWritesChecker",
     "revisions": "weaklink.checker.etcd.unique_revisions:UniqueRevisionChecker",
     "availability": "weaklink.checker.run.availability:AvailabilityChecker",

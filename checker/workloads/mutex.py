@@ -7,13 +7,20 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.base.op_queries import as_int, index_max_before, running_max
+from weaklink.checker.base.op_queries import (
+    MalformedHistoryError,
+    as_int,
+    index_max_before,
+    ok_calls,
+    running_max,
+)
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.workloads.per_key_base import IndependentChecker, KeyResult
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 
 MIN_REJECTIONS_IF_STUCK = 20  # Rejected acquires needed to conclude that the lock is stuck.
@@ -39,11 +46,11 @@ class LockHold(Struct, frozen=True):
 class MutexChecker(IndependentChecker):
     """Checks that no two processes hold a lock at the same time.
 
-    A process calls `acquire`, which may return a fencing token, and then `work` and `release`. It
+    A process calls `acquire`, which may return a token, and then `work` and `release`. It
     certainly holds the lock from the completion of the acquire until it invokes the release or its
     lease may have expired. Delayed responses therefore cause no false positives. An indeterminate
-    acquire may or may not hold the lock. If tokens are integers, an acquire that is invoked after
-    another has completed must get a higher token.
+    acquire may or may not hold the lock. A release ends no hold but that of its own process, even
+    if it comes after the lease.
 
     The verdict is unknown if the lock is never granted again after a possible holder is lost.
 
@@ -52,13 +59,18 @@ class MutexChecker(IndependentChecker):
             if the lock does not expire.
         session_bound: Whether the lock ends with its holder's connection. If so, and the release
             did not succeed, the process is only known to have held it during its acquire.
+        fencing: Whether tokens are fencing tokens. They must then be distinct integers, and an
+            acquire that is invoked after another has completed must get a higher one.
     """
 
     name = "mutex"
     operations = ("acquire", "work", "release")
 
-    def __init__(self, lease: Nanos | None = None, *, session_bound: bool = False) -> None:
+    def __init__(
+        self, lease: Nanos | None = None, *, session_bound: bool = False, fencing: bool = False
+    ) -> None:
         self._lease = lease
+        self._fencing = fencing
         self._session_bound = session_bound
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
@@ -68,12 +80,18 @@ class MutexChecker(IndependentChecker):
         """
         holds = sorted(self._find_holds(calls), key=lambda hold: hold.start)
         overlaps = _find_overlaps(holds)
-        stale = _find_stale_tokens([hold.acquire for hold in holds])
+        fenced = [hold.acquire for hold in holds if self._fencing]
+        stale = _find_stale_tokens(fenced)
         data = {"acquired": len(holds), "two-holders": len(overlaps), "old-tokens": len(stale)}
         if overlaps:
-            return KeyResult(data, self._explain_two_holders(*overlaps[0], len(overlaps)))
+            return KeyResult(data, self._explain_two_holders(*overlaps[0], len(overlaps), calls))
         if stale:
             return KeyResult(data, _explain_stale_token(*stale[0], len(stale)))
+        for acquire in fenced:
+            if as_int(acquire.result) is None:
+                token = format_value(acquire.result)
+                message = f"`fencing` needs an integer token, but an acquire returned {token}"
+                raise MalformedHistoryError(message, acquire.last_op.index)
         expires = self._session_bound or self._lease is not None
         if all(self._session_bound and hold.end <= hold.acquire.invoke.time for hold in holds):
             never_acquired = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -111,10 +129,12 @@ class MutexChecker(IndependentChecker):
             return LockHold(acquire, lease_end)
         return LockHold(acquire, end, last if last and last.invoke.f == "release" else None)
 
-    def _explain_two_holders(self, first: LockHold, second: LockHold, count: int) -> Violation:
+    def _explain_two_holders(
+        self, first: LockHold, second: LockHold, count: int, calls: Sequence[Call]
+    ) -> Violation:
         """Build the violation for two processes that held the lock at the same time.
 
-        `count` is the total number of such overlaps.
+        `count` is the total number of such overlaps, and `calls` has all calls on the lock.
         """
         held_for = format_duration(second.start - first.start)
         message = (
@@ -124,6 +144,10 @@ class MutexChecker(IndependentChecker):
         message += f"{held_for} and not released" + total_suffix(count, "times")
         if self._lease is None and not self._session_bound:
             message += ". If the lock expires, set its duration, such as `lease: 10s`"
+        elif late := _find_foreign_release(first, second, calls):
+            message += (
+                f". In between, {format_process(late)} released the lock, which it no longer held"
+            )
         rule = ConsistencyRule(
             FindingCode.TWO_LOCK_HOLDERS,
             "two holders",
@@ -136,6 +160,16 @@ class MutexChecker(IndependentChecker):
                 "its acquire."
             )
         return proof.build(rule, message)
+
+
+def _find_foreign_release(first: LockHold, second: LockHold, calls: Sequence[Call]) -> Call | None:
+    """Return a third process's successful release between two acquires, which may be the cause."""
+    holders = (first.acquire.invoke.process, second.acquire.invoke.process)
+    for release in ok_calls(calls, "release"):
+        is_between = first.start <= release.invoke.time <= second.start
+        if is_between and release.invoke.process not in holders:
+            return release
+    return None
 
 
 def _prove_with_release(first: LockHold, second: LockHold) -> ProofBuilder | None:

@@ -1,10 +1,12 @@
-"""Jepsen's checkers for unordered queues: `total-queue` and `unordered-queue`."""
+"""Checkers for unordered queues: `queue`, and Jepsen's `total-queue` and `unordered-queue`."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import filter_calls, group_by, ok_calls, sort_by_completion
 from weaklink.checker.base.violation import (
@@ -35,6 +37,14 @@ NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
 )
 _NO_DEQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
     "no value was dequeued", operation="dequeue"
+)
+_DUPLICATES_REMEDY = (
+    "If the queue only promises to deliver each value at least once, add `duplicates: true` to "
+    "the workload."
+)
+_REJECTED_REMEDY = (
+    "If an enqueue may take effect despite this error, the client must report its outcome as "
+    "unknown."
 )
 
 DequeuedValue = tuple[Hashable, Call]
@@ -272,24 +282,92 @@ class UnorderedQueueChecker(IndependentChecker):
         As in Jepsen, the result's `data` has either the remaining values (`final-queue`) or the
         `error`.
         """
-        enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
-        by_value = group_by(enqueues, lambda enqueue: value_key(enqueue.invoke.value))
-        consumed: dict[Hashable, list[Call]] = {}
-        for value, dequeue in _dequeued_values(calls):
-            sources = by_value.get(value, [])
-            earlier = consumed.setdefault(value, [])
-            if len(earlier) == len(sources) or sources[len(earlier)].invoke.time > dequeue.end_time:
-                violation = explain_impossible_dequeue(value, dequeue, calls, earlier)
-                return KeyResult({"error": f"can't dequeue {value}"}, violation)
-            earlier.append(dequeue)
+        deliveries = _dequeued_values(calls)
+        if impossible := _find_impossible_delivery(deliveries, calls):
+            value, dequeue, earlier = impossible
+            violation = explain_impossible_dequeue(value, dequeue, calls, earlier)
+            return KeyResult({"error": f"can't dequeue {value}"}, violation)
 
-        remaining = []
-        for value, sources in by_value.items():
-            remaining += [value] * (len(sources) - len(consumed.get(value, ())))
+        enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
+        remaining = Counter(value_key(call.invoke.value) for call in enqueues)
+        remaining -= Counter(value for value, _ in deliveries)
         return KeyResult(
-            {"final-queue": sort_values(remaining)},
-            unknown_reason=None if consumed else _NO_DEQUEUES,
+            {"final-queue": sort_values(remaining.elements())},
+            unknown_reason=None if deliveries else _NO_DEQUEUES,
         )
+
+
+class QueueChecker(TotalQueueChecker):
+    """Checks that a queue delivers each value once, and only after a client has enqueued it.
+
+    The operations are those of `total-queue`. A failed operation has no effect, and an
+    indeterminate one may take effect at any time after its invocation. The rules are:
+
+    1. Each delivery has an enqueue of its value that did not fail, and that began before the
+       delivery ended.
+    2. Unless `duplicates` is set, no two deliveries have the same enqueue.
+    3. Once the queue is empty, the value of each successful enqueue has been delivered, or was
+       removed by an indeterminate dequeue. Each of those removes at most one value.
+
+    Values may arrive in any order, and a dequeue may find nothing while a value is on its way.
+    """
+
+    name = "queue"
+
+    def __init__(self, *, duplicates: bool = False) -> None:
+        super().__init__(duplicates=duplicates)
+
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
+        """Apply the rules to one queue. The result's `data` is that of `total-queue`."""
+        result = super().check_key(calls, history)
+        deliveries = _dequeued_values(calls)
+        if self._allow_duplicates:
+            deliveries = _keep_first_deliveries(deliveries)
+        impossible = _find_impossible_delivery(deliveries, calls)
+        if impossible is None:
+            return result
+
+        value, dequeue, earlier = impossible
+        violation = result.violation
+        enqueues = [
+            call for call in filter_calls(calls, "enqueue") if value_key(call.invoke.value) == value
+        ]
+        # The inherited explanation of the same anomaly also counts the other values.
+        code = FindingCode.DUPLICATE_DELIVERY if earlier else FindingCode.ELEMENT_UNEXPECTED
+        if violation is None or violation.rule.code is not code:
+            violation = explain_impossible_dequeue(value, dequeue, calls, earlier)
+        if earlier:
+            violation = replace(violation, remedy=_DUPLICATES_REMEDY)
+        elif violation.related and all(call.is_failed for call in enqueues):
+            violation = replace(violation, remedy=_REJECTED_REMEDY)
+        return KeyResult(result.data, violation)
+
+
+def _keep_first_deliveries(deliveries: Sequence[DequeuedValue]) -> list[DequeuedValue]:
+    first: dict[Hashable, Call] = {}
+    for value, dequeue in deliveries:
+        first.setdefault(value, dequeue)
+    return list(first.items())
+
+
+def _find_impossible_delivery(
+    deliveries: Sequence[DequeuedValue], calls: Sequence[Call]
+) -> tuple[Hashable, Call, list[Call]] | None:
+    """Find the first of `deliveries`, which are in completion order, that no enqueue is left for.
+
+    Returns:
+        The value, its dequeue, and the earlier dequeues of that value.
+    """
+    enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
+    by_value = group_by(enqueues, lambda enqueue: value_key(enqueue.invoke.value))
+    consumed: dict[Hashable, list[Call]] = {}
+    for value, dequeue in deliveries:
+        sources = by_value.get(value, [])
+        earlier = consumed.setdefault(value, [])
+        if len(earlier) == len(sources) or sources[len(earlier)].invoke.time > dequeue.end_time:
+            return value, dequeue, earlier
+        earlier.append(dequeue)
+    return None
 
 
 def explain_impossible_dequeue(

@@ -214,6 +214,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
             go back in time when the client moves to another node. ZooKeeper's may not.
         isolation_level: The level that transactions have with the system's options. `append` and
             `rw-register` check it unless the plan names a `level`.
+        redelivers_messages: Whether its queues only promise to deliver each value at least once.
+            `queue` then allows `duplicates`, unless the plan sets that option.
     """
 
     states: frozenset[str] = frozenset()
@@ -235,6 +237,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     linearizable_read_mode: str = ""
     permits_session_anomalies: bool = False
     isolation_level: str = ""
+    redelivers_messages: bool = False
 
 
 @plugin

@@ -199,8 +199,8 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
         return []
     subject = "1 value was" if duplicates == 1 else f"{duplicates:,} values were"
     message = (
-        f"{subject} dequeued more than once. To treat that as a violation, set `workload: "
-        f"{{name: queue, duplicates: false}}`"
+        f"{subject} dequeued more than once. To treat that as a violation, set "
+        "`duplicates: false` in the workload"
     )
     return [RunNote(NoteCode.DUPLICATE_DELIVERIES, message)]
 

@@ -434,6 +434,11 @@ class LockOpGenerator:
         value = next(self._values) if f == "write" else None
         return invoke(f, value, process=process, key=self._key_by_process[process])
 
+    def get_next_step(self, process: Any) -> str | None:
+        """Return the name of the next operation in the cycle of `process`, if it has one."""
+        remaining = self._remaining_ops.get(process)
+        return remaining[0] if remaining else None
+
     def on_event(self, event: Op) -> None:
         """Advance a process to its next lock operation when its current one completes.
 

@@ -26,11 +26,11 @@ from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.runner.building.workload_builder import create_workload_builder, try_build
+from weaklink.harness.runner.building.workload_defaults import apply_defaults
 from weaklink.nemesis.validation.declarations import add_plan_faults
 
 _SystemBuilder = Callable[[SystemSpec], System]
 
-_TRANSACTION_WORKLOADS = ("append", "rw-register")
 # Neither the system nor the workload is constructed from these fields of a plan.
 _UNRELATED_FIELDS = frozenset(
     {
@@ -97,7 +97,7 @@ class ResolvedPlan:
         self.traits = systems.get_system_traits(self._effective.name)
         self.unbound_system = self._build_system() if system_only else self._resolve()
         if self.unbound_system:
-            self._apply_isolation_level()
+            self._apply_workload_defaults()
         if self.valid_system and self.valid_workload:
             self.valid_workload = self.valid_workload.for_system(self.valid_system.supports)
         if self.valid_system and (plan.fuzz.tolerated_faults or plan.fuzz.excluded_faults):
@@ -233,16 +233,12 @@ class ResolvedPlan:
         self.errors += OptionErrors(unexplained).with_path_prefix("system").errors
         return None
 
-    def _apply_isolation_level(self) -> None:
-        """Make a transaction workload check the system's level, unless the plan names one."""
-        if self.valid_system is None or self.valid_workload is None:
-            return
-        level = self.valid_system.capabilities.isolation_level
-        spec = self.plan.workload
-        if level and spec.name in _TRANSACTION_WORKLOADS and not spec.options.get("level"):
-            spec = replace(spec, options={**spec.options, "level": level})
-            plan = replace(self.plan, workload=spec)
-            self.valid_workload = components.create_workload(plan, self.nodes)
+    def _apply_workload_defaults(self) -> None:
+        """Rebuild the workload with the defaults that depend on the system."""
+        if self.valid_system and self.valid_workload:
+            self.valid_workload = apply_defaults(
+                self.plan, self.valid_system, self.valid_workload, self.nodes
+            )
 
 
 def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:

@@ -57,6 +57,7 @@ def declare_rabbitmq(
     return replace(
         declare_faults(capabilities, (*SERVER_FAULTS, "reset", *MEMBER_CHANGES), excluded, limits),
         guarantees=(durability, redelivery),
+        redelivers_messages=True,
         cluster_sizes=(3, 1, 5),
         safe_settings=_SAFE_SETTINGS,
     )

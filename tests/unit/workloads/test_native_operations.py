@@ -149,8 +149,8 @@ def test_duplicate_delivery_is_noted_or_forbidden() -> None:
         workload = build_workload(REGISTRY["queue"], nodes=("n1",), rng=Random(0), **options)
         return workload.checkers["queue"].check(History(ops), UnlimitedBudget())
 
-    allowed = check_queue()
-    forbidden = check_queue(duplicates=False)
+    allowed = check_queue(duplicates=True)
+    forbidden = check_queue()
     assert allowed.verdict == "valid"
     assert warn_duplicate_deliveries({"queue": allowed})[0].code == NoteCode.DUPLICATE_DELIVERIES
     assert forbidden.verdict == "invalid" and "had already dequeued" in str(forbidden.message)

@@ -41,7 +41,7 @@ def test_two_holders_are_invalid_only_if_definitely_overlapping(
 def test_fencing_tokens_must_increase(token: int, verdict: str) -> None:
     later = keyed_op(20, 30, 2, "acquire", result=token)
     assert (
-        MutexChecker()
+        MutexChecker(fencing=True)
         .check(build_history(TWO_ACQUIRES[0], release_op(11, 1), later), UnlimitedBudget())
         .verdict
         == verdict

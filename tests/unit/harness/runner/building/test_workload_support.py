@@ -34,7 +34,11 @@ SYSTEM_OPTIONS: dict[str, dict[str, Any]] = {
     "services": {"services": {"api": PROGRAM}},
 }
 SYSTEMS = [name for name in systems.REGISTRY | systems.EXTERNAL_SYSTEMS if name != "compose"]
-REQUIRED_OPTIONS = {"cas-register": {"cas_missing_keys": False}}  # On a program.
+# The options that a program requires, or whose defaults depend on the system.
+REQUIRED_OPTIONS: dict[str, dict[str, Any]] = {
+    "register": {"cas_ratio": 0, "cold_ratio": 0},
+    "cas-register": {"cas_missing_keys": False, "cold_ratio": 0},
+}
 
 
 def resolve(system: str, workload: str, **options: Any) -> ResolvedPlan:

@@ -1,0 +1,73 @@
+"""Choose the defaults of a workload that depend on the system, or on the rest of the plan."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, is_import_path
+from weaklink.harness.contracts.workload import Workload, omit_znode_delete
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building import components
+
+DELETE_RATIO = 0.2
+CAS_RATIO = 0.5
+COLD_RATIO = 0.15
+_KEY_OPTIONS = frozenset({"keys", "writes_per_key", "key_distribution"})
+
+
+def apply_defaults(
+    plan: Plan, system: System, workload: Workload, nodes: Sequence[NodeId]
+) -> Workload:
+    """Return the plan's `workload`, or another if a default applies that the plan does not set."""
+    spec = plan.workload
+    defaults = _choose_defaults(plan, system)
+    added = {key: value for key, value in defaults.items() if spec.options.get(key) is None}
+    if not added:
+        return workload
+    spec = replace(spec, options={**spec.options, **added})
+    adapted = components.create_workload(replace(plan, workload=spec), nodes)
+    # The thresholds count only what the plan asked for. The service check needs the rest to work.
+    counted = workload.workload_operations or workload.required_operations
+    return replace(adapted, workload_operations=counted)
+
+
+def _choose_defaults(plan: Plan, system: System) -> dict[str, Any]:
+    name = plan.workload.name
+    capabilities = system.capabilities
+    if name in ("append", "rw-register") and capabilities.isolation_level:
+        return {"level": capabilities.isolation_level}
+    if name == "queue" and capabilities.redelivers_messages:
+        return {"duplicates": True}
+    if name in ("register", "cas-register") and plan.ops is None:
+        return _choose_register_defaults(plan, system)
+    return {}
+
+
+def _choose_register_defaults(plan: Plan, system: System) -> dict[str, Any]:
+    """Send each operation that the user's client defines, and use cold keys.
+
+    A built-in system gets deletes and cold keys only with episodes, because its other plans are
+    tuned to find one bug, or measure performance.
+    """
+    options = plan.workload.options
+    is_users_program = isinstance(system, ExternalSystem) and not system.declares_refusals
+    has_users_client = is_users_program or is_import_path(plan.system.name)
+    supports = omit_znode_delete(system.supports)
+    if isinstance(system, ExternalSystem):
+        keyless = system.client_settings.keyless_operations
+        if "write" not in keyless:  # Such a `delete` may clear the whole store.
+            supports -= keyless
+    defaults = {}
+    if "delete" in supports and (has_users_client or plan.has_episodes):
+        defaults["delete_ratio"] = DELETE_RATIO
+    is_linearizable_register = plan.workload.name == "register" and not options.get("level")
+    if "cas" in supports and has_users_client and is_linearizable_register:
+        defaults["cas_ratio"] = CAS_RATIO
+    if (is_users_program or plan.has_episodes) and _KEY_OPTIONS.isdisjoint(options):
+        defaults["cold_ratio"] = COLD_RATIO
+    return defaults

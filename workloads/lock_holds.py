@@ -1,0 +1,183 @@
+"""Decide for how long each client of the `lock` workload holds its lock.
+
+A forgotten lock shows only if its holder keeps it through the fault, and if its lease has not run
+out by the time that the system serves again. So holders change often, and the one that has the lock
+when a fault begins keeps it. Clients do not see the nemesis: to them, a fault begins when a node
+that has served them fails a request.
+
+A waiting holder has no pending operation, so the workload can stop at any moment.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.client.served import Outcome, classify_outcome
+from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, ProcessId
+from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS
+from weaklink.workloads.zookeeper_recipes.critical_section import LockOpGenerator
+
+BACKOFF = 100 * MS  # After a failed acquire.
+ORDINARY_HOLD = 400 * MS
+SPANNING_HOLD = 3 * SECOND  # From the first failed request. Most failovers are shorter.
+MAX_WAIT_FOR_NODE = 10 * SECOND  # A release through a failing node could leave the lock behind.
+# Brief holds make sure that the lock changes hands, even in a short run or under constant faults.
+FIRST_BRIEF_HOLDS = DEFAULT_MIN_OK_OPS + 2
+BRIEF_HOLDS_AFTER_LONG = 3
+LEASES_BETWEEN_OVERSTAYS = 4  # Unless a fault causes an overstay sooner.
+
+
+class _Hold(Struct):
+    """A client's hold of a lock.
+
+    Attributes:
+        node: The index of the client's node.
+        until: The earliest time of the release.
+        is_brief: Whether the client releases the lock as soon as it has done its work.
+        is_long: Whether the hold spans a fault, or outlasts the lease.
+        is_superseded: Whether another client has acquired the lock since.
+    """
+
+    key: Any
+    node: int
+    start: Nanos
+    until: Nanos
+    is_brief: bool
+    is_long: bool = False
+    is_superseded: bool = False
+
+
+class HoldScheduler:
+    """A generator of lock cycles, in which holders go first and release when their time has come.
+
+    Args:
+        cycles: Generates the operations of each client.
+        node_count: The number of nodes, among which the client threads are divided in turn.
+        lease: The time after which a lock expires, if it does.
+        varies_holds: If false, all holds are brief.
+    """
+
+    wants_events = True
+
+    def __init__(
+        self, cycles: LockOpGenerator, node_count: int, lease: Nanos | None, *, varies_holds: bool
+    ) -> None:
+        self._cycles = cycles
+        self._node_count = node_count
+        self._lease = lease
+        self._varies_holds = varies_holds
+        self._holds: dict[ProcessId, _Hold] = {}
+        self._brief_holds_left = FIRST_BRIEF_HOLDS
+        self._last_overstay: Nanos = 0
+        self._serving_nodes: set[int] = set()
+        # When each thread, by its bit, sent its pending request to a node that was serving.
+        self._sent_at: dict[int, Nanos] = {}
+        self._retry_at: dict[int, Nanos] = {}  # For each thread that is backing off.
+        # If acquires block instead, long holds would make them time out and leave the lock behind.
+        self._denies_acquires = False
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit a holder's next operation if it is due, and otherwise another client's acquire."""
+        contenders = ctx.free
+        self._retry_at = {bit: time for bit, time in self._retry_at.items() if time > ctx.time}
+        for bit in self._retry_at:
+            contenders &= ~(1 << bit)
+        for process, hold in list(self._holds.items()):
+            step = self._cycles.get_next_step(process)
+            if step is None:  # It has released the lock, perhaps while the workload was paused.
+                del self._holds[process]
+                continue
+            thread = 1 << ctx.thread_bit(process)
+            contenders &= ~thread
+            if ctx.free & thread and (step != "release" or self._is_due(hold, ctx)):
+                return self._emit(self._cycles.next_op_for(process), ctx)
+        if not contenders:
+            return gen.Pending(min(self._retry_at.values(), default=ctx.time + BACKOFF)), self
+        return self._emit(self._cycles(ctx.restrict(contenders)), ctx)
+
+    def _emit(self, op: Op | None, ctx: gen.Context) -> gen.GeneratorStep:
+        assert op is not None
+        return gen.fill_in_op(op, ctx) or gen.PENDING, self
+
+    def _is_due(self, hold: _Hold, ctx: gen.Context) -> bool:
+        if hold.is_brief:
+            return True
+        if ctx.time < hold.until:
+            return False
+        if hold.is_superseded:
+            return True
+        if hold.is_long:
+            return hold.node in self._serving_nodes or ctx.time >= hold.until + MAX_WAIT_FOR_NODE
+        # A request that is still unanswered may be the first sign of a fault.
+        return all(ctx.free >> bit & 1 or time > hold.until for bit, time in self._sent_at.items())
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Follow the holders, and the nodes' answers."""
+        self._cycles.on_event(event)
+        if not event.is_client or event.f == "work":
+            return self
+        bit = ctx.thread_bit(event.process)
+        node = (bit - 1) % self._node_count
+        if event.type == INVOKE:
+            if node in self._serving_nodes:
+                self._sent_at[bit] = ctx.time
+            return self
+
+        self._sent_at.pop(bit, None)
+        outcome = classify_outcome(event)
+        if outcome.is_served:
+            self._serving_nodes.add(node)
+        elif node in self._serving_nodes:
+            self._serving_nodes.remove(node)
+            self._span_fault(ctx.time)
+        if event.f == "acquire" and event.type == FAIL:
+            self._retry_at[bit] = ctx.time + BACKOFF
+            self._denies_acquires |= outcome is Outcome.REJECTED
+        elif event.f == "acquire" and event.type == OK:
+            self._start_hold(event, node, ctx.time)
+        elif event.f == "release":
+            hold = self._holds.pop(event.process, None)
+            if hold and hold.is_brief and event.type == OK:
+                self._brief_holds_left = max(0, self._brief_holds_left - 1)
+        return self
+
+    def _start_hold(self, acquire: Op, node: int, now: Nanos) -> None:
+        predecessors = [hold for hold in self._holds.values() if hold.key == acquire.key]
+        follows_overstay = any(hold.is_long and not hold.is_superseded for hold in predecessors)
+        for predecessor in predecessors:
+            predecessor.is_superseded = True
+            predecessor.until = now + MS  # A release at the same instant would hide two holders.
+
+        duration = ORDINARY_HOLD if self._lease is None else min(ORDINARY_HOLD, self._lease // 4)
+        hold = _Hold(acquire.key, node, now, now + duration, is_brief=False)
+        self._holds[acquire.process] = hold
+        if follows_overstay:
+            return  # It must outlast the late release, and some acquires after that.
+        if self._brief_holds_left or not (self._varies_holds and self._denies_acquires):
+            hold.is_brief = True
+        elif self._lease and now >= self._last_overstay + LEASES_BETWEEN_OVERSTAYS * self._lease:
+            self._overstay(hold, self._lease)
+
+    def _span_fault(self, now: Nanos) -> None:
+        """Prolong the ordinary holds, because a fault seems to have begun."""
+        for hold in self._holds.values():
+            if hold.is_brief or hold.is_long:
+                continue
+            if self._lease and self._lease <= SPANNING_HOLD:
+                self._overstay(hold, self._lease)
+            else:
+                self._prolong(hold, now + SPANNING_HOLD)
+
+    def _overstay(self, hold: _Hold, lease: Nanos) -> None:
+        """Keep a lock until another client has it, or until it should long have expired."""
+        self._last_overstay = hold.start
+        self._prolong(hold, hold.start + 2 * lease + SECOND)
+
+    def _prolong(self, hold: _Hold, until: Nanos) -> None:
+        hold.until = until
+        hold.is_long = True
+        self._brief_holds_left = BRIEF_HOLDS_AFTER_LONG

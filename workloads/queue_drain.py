@@ -1,0 +1,203 @@
+"""Track what the queues of the `queue` workload should hold, and empty them at the end of a run."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.service_check import MIN_RECOVERY_TIME
+from weaklink.harness.generator.base import IgnoresEvents, thread_mask
+from weaklink.harness.generator.script import EventTap
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, invoke
+from weaklink.harness.history.values import value_key
+from weaklink.workloads.register import FINAL_READ_RETRY_DELAY, retry_final_reads
+
+CONSUMERS_PER_NODE = 3
+
+
+class QueueLedger:
+    """What the clients know about the contents of the queues. No verdict depends on its figures.
+
+    Attributes:
+        awaited: For each queue, the undelivered values whose enqueue succeeded or is pending.
+        unknown_dequeues: For each queue, the number of dequeues with an unknown outcome.
+        deliveries: How often each value was delivered.
+        patience: For how long the drain asks an empty queue for values that it must still have.
+    """
+
+    def __init__(self, keys: Sequence[Any]) -> None:
+        self.keys = keys
+        self.awaited: dict[Any, set[Hashable]] = {key: set() for key in keys}
+        self.unknown_dequeues: Counter[Any] = Counter()
+        self.deliveries: Counter[Hashable] = Counter()
+        self.patience = MIN_RECOVERY_TIME
+
+    def record(self, event: Op) -> None:
+        """Process an event of the history."""
+        if not event.is_client or event.key not in self.awaited:
+            return
+        value = value_key(event.value)
+        awaited = self.awaited[event.key]
+        if event.f == "enqueue":
+            if event.type in (INVOKE, OK) and value not in self.deliveries:
+                awaited.add(value)
+            else:
+                awaited.discard(value)
+        elif event.type == INFO:
+            self.unknown_dequeues[event.key] += 1
+        elif event.type == OK and value is not None:
+            self.deliveries[value] += 1
+            awaited.discard(value)
+
+    def record_delay(self, delay: Nanos) -> None:
+        """Allow for a queue that took this long to offer a value."""
+        self.patience = max(self.patience, MIN_RECOVERY_TIME + 2 * delay)
+
+    def expects_more(self, key: Any) -> bool:
+        """Return whether more values are missing than unknown outcomes can explain."""
+        return len(self.awaited[key]) > self.unknown_dequeues[key]
+
+
+def drain_queues(
+    ledger: QueueLedger, make_enqueue: Callable[[Any], Op], node_count: int
+) -> gen.Generator:
+    """Return the generator that ends a run: several clients take the backlog, and one the rest.
+
+    First, each queue gets more new values than it had unknown dequeues. The service check takes
+    values from the backlog, so it cannot tell if a recovered queue discards all new ones.
+    """
+    consumers = range(CONSUMERS_PER_NODE * node_count)
+    backlogs = [
+        gen.on_threads(consumers, gen.each_thread(TakeBacklog(ledger, key))) for key in ledger.keys
+    ]
+    rest = OnServedClient(DrainQueuesGenerator(ledger, tuple(ledger.keys)))
+    return EventTap(gen.phases(AddNewValues(ledger, make_enqueue), *backlogs, rest), ledger.record)
+
+
+class AddNewValues(IgnoresEvents, frozen=True):
+    """A generator that enqueues one value more than each queue has had unknown dequeues."""
+
+    ledger: QueueLedger
+    make_enqueue: Callable[[Any], Op]
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the first enqueue, and continue as a generator of the others."""
+        enqueues = []
+        for key in self.ledger.keys:
+            count = self.ledger.unknown_dequeues[key] + 1
+            enqueues += [self.make_enqueue(key) for _ in range(count)]
+        return gen.sequence(enqueues).op(ctx)
+
+
+class TakeBacklog(Struct, frozen=True):
+    """A generator that dequeues until a request fails, or brings no new value."""
+
+    ledger: QueueLedger
+    key: Any
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit another dequeue, unless the backlog is gone."""
+        if not self.ledger.awaited[self.key]:
+            return None
+        return gen.fill_in_op(invoke("dequeue", key=self.key), ctx) or gen.PENDING, self
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """End with a completion that is not the first delivery of a value."""
+        if not event.is_client or event.type == INVOKE:
+            return self
+        is_new = event.type == OK and self.ledger.deliveries[value_key(event.value)] == 1
+        return self if is_new else gen.NOTHING
+
+
+class DrainQueuesGenerator(Struct, frozen=True):
+    """A generator that dequeues from each queue in turn until it is empty.
+
+    A queue may withhold values for a while, so it is asked again if the ledger expects more.
+
+    Attributes:
+        keys: The queues that remain. The first is being drained.
+        pending: The generator that retries the current dequeue.
+        repeats_left: How many more duplicate values to accept before giving up on this queue.
+        seen_values: The values dequeued from this queue so far, as strings.
+        empty_since: When the queue was first found empty after its latest value.
+    """
+
+    ledger: QueueLedger
+    keys: tuple[Any, ...]
+    pending: gen.Generator | None = None
+    repeats_left: int = 100
+    seen_values: frozenset[str] = frozenset()
+    empty_since: Nanos | None = None
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the next dequeue, retrying it until it gets a response."""
+        if not self.keys:
+            return None
+        step = (self.pending or self._dequeue()).op(ctx)
+        if step is None:  # All attempts failed.
+            return self._skip_queue().op(ctx)
+        return step[0], replace(self, pending=step[1])
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Move on to the next queue once the current one is empty."""
+        if self.pending is None or not event.is_client:
+            return self
+        if event.type == OK and event.value is not None:
+            value = str(event.value)
+            repeats_left = self.repeats_left
+            if value in self.seen_values:
+                repeats_left -= 1
+            if not repeats_left:
+                return self._skip_queue()
+            seen_values = self.seen_values | {value}
+            return DrainQueuesGenerator(self.ledger, self.keys, None, repeats_left, seen_values)
+        if event.type == OK or (event.type == FAIL and event.code == "empty"):
+            return self._handle_empty_queue(ctx.time)
+        return replace(self, pending=self.pending.update(ctx, event))
+
+    def _handle_empty_queue(self, now: Nanos) -> gen.Generator:
+        empty_since = now if self.empty_since is None else self.empty_since
+        if not self.ledger.expects_more(self.keys[0]) or now > empty_since + self.ledger.patience:
+            return self._skip_queue()
+        again = gen.concat(gen.sleep(FINAL_READ_RETRY_DELAY), self._dequeue())
+        return replace(self, pending=again, empty_since=empty_since)
+
+    def _dequeue(self) -> gen.Generator:
+        return retry_final_reads([invoke("dequeue", key=self.keys[0])])
+
+    def _skip_queue(self) -> DrainQueuesGenerator:
+        return DrainQueuesGenerator(self.ledger, self.keys[1:])
+
+
+class OnServedClient(Struct, frozen=True):
+    """Runs a generator on one client thread, and moves to the next whenever a request fails.
+
+    The first client's node may be a follower that refuses these requests.
+    """
+
+    inner: gen.Generator
+    thread: int = 0
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the wrapped generator's next op on the current thread."""
+        step = self.inner.op(ctx.restrict(thread_mask([self.thread])))
+        return None if step is None else (step[0], replace(self, inner=step[1]))
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Pass on a history event, and change the thread if it is a failed request."""
+        thread = self.thread
+        if event.is_client and event.type in (FAIL, INFO) and event.code != "empty":
+            thread = (thread + 1) % (len(ctx.processes) - 1)
+        return OnServedClient(self.inner.update(ctx, event), thread)
