@@ -221,10 +221,10 @@ def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Fi
 
     `holds` lists the periods in which a client held the lock. The lock appears stuck if both of
     these are true: an acquire or release has an unknown outcome, and many acquires were rejected as
-    busy since the lock was last granted.
+    busy since the last known hold ended.
     """
     last_granted = holds[-1].start
-    rejected = [call for call in calls if call.is_failed and call.invoke.time > last_granted]
+    rejected = [call for call in calls if call.is_failed and call.invoke.time > holds[-1].end]
     indeterminate = [call for call in calls if call.is_indeterminate and call.invoke.f != "work"]
     if (
         not indeterminate

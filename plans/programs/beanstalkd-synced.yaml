@@ -12,7 +12,7 @@ system:
         - {send: "delete {id}", response: DELETED}
 driver: live
 nodes: 1
-workload: {name: queue, put_ratio: 0.7}
+workload: {name: queue, put_ratio: 0.7, duplicates: true}
 nemesis:
   - {fault: lose-unsynced, targets: n1, at: 3s, duration: 500ms, every: 4s}
 time_limit: 12s

@@ -68,12 +68,20 @@ SUBJECTS = {
         "token-reused token-not-increasing two-leaders stale-holder-write older-leader-elected "
         "leader-outlived-session",
     ),
-    "mutex": ProofSubject(MutexChecker(fencing=True), plans.plan_mutex, oracles.MutexRules(), MUTEX_CODES),
+    "mutex": ProofSubject(
+        MutexChecker(fencing=True), plans.plan_mutex, oracles.MutexRules(), MUTEX_CODES
+    ),
     "mutex with a lease": ProofSubject(
-        MutexChecker(25 * MS, fencing=True), plans.plan_mutex, oracles.MutexRules(25 * MS), MUTEX_CODES
+        MutexChecker(25 * MS, fencing=True),
+        plans.plan_mutex,
+        oracles.MutexRules(25 * MS),
+        MUTEX_CODES,
     ),
     "mutex of a session": ProofSubject(
-        MutexChecker(session_bound=True, fencing=True), plans.plan_mutex, oracles.MutexRules(), MUTEX_CODES
+        MutexChecker(session_bound=True, fencing=True),
+        plans.plan_mutex,
+        oracles.MutexRules(),
+        MUTEX_CODES,
     ),
     "atomicity": ProofSubject(
         LockAtomicityChecker(),
