@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -57,6 +57,9 @@ class FaultsAppliedChecker:
         nodes: The nodes that a target such as `all` refers to, unless it names a service.
         missed_events: For each package that waits for an event instead of a time, why it did not
             start if it never does, such as "its trigger `leader` never matched".
+        in_episodes: Whether the faults form episodes. The check `coverage` then reports those that
+            were not applied, and this one only those without an effect.
+        optional_effects: The packages that need not have an effect.
     """
 
     name = "faults-applied"
@@ -69,12 +72,16 @@ class FaultsAppliedChecker:
         requires_overlap: bool = False,
         nodes: Sequence[str] = (),
         missed_events: Mapping[str, str] | None = None,
+        in_episodes: bool = False,
+        optional_effects: Collection[str] = (),
     ) -> None:
-        self._expected_kinds = tuple(expected_kinds)
+        self._expected_kinds = () if in_episodes else tuple(expected_kinds)
         self.required = required
         self._requires_overlap = requires_overlap
         self._nodes = nodes
         self.missed_events = missed_events or {}
+        self.in_episodes = in_episodes
+        self.optional_effects = optional_effects
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that each configured fault was applied at least once and had an effect.
@@ -93,6 +100,8 @@ class FaultsAppliedChecker:
         faults = find_fault_intervals(history)
         for (kind, package), fault_events in packages:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
+            if package in self.optional_effects or (self.in_episodes and not metrics["installed"]):
+                continue
             if not metrics["scheduled"]:  # Only the final heal ran.
                 problems.append(
                     self._explain_not_started(kind, package or kind, fault_events[0].name)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import chain
@@ -11,17 +10,12 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from weaklink.checker.base.intervals import Interval, merge_intervals
 from weaklink.checker.base.op_queries import group_by
 from weaklink.harness.analysis.ledger import list_workload_calls
-from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.client.served import (
     PLAIN_READ_OPS,
     WRITING_TXN,
-    Outcome,
     classify_operation,
-    classify_outcome,
-    is_local,
     is_read_micro_op,
 )
 from weaklink.harness.contracts.checker import (
@@ -34,25 +28,18 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
-from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
-from weaklink.nemesis.recorded.intervals import QuorumLoss, find_fault_intervals, find_quorum_losses
 
-_SEVERAL_ATTEMPTS = 5
 _MANY_ATTEMPTS = 20
-_OUTAGE_REMEDY = (
-    "If these faults are meant to stop the system, or end before it can fail over, set "
-    "`thresholds: {min_ok_ops_during_faults: 0}` in the plan. To make a long outage a failure, "
-    "set `max_outage` in `limits`."
-)
 
 
 def _or_default(threshold: int | UnsetType, default: int) -> int:
     return default if threshold is UNSET else threshold
 
 
-def _describe_timeouts(history: History) -> list[str]:
+def describe_timeouts(history: History) -> list[str]:
     """Return a note about timeouts if they caused most unsuccessful operations, else `[]`."""
     errors = [
         call.last_op.error
@@ -71,11 +58,6 @@ def _find_broken_operation(history: History) -> str:
         if len(calls) >= _MANY_ATTEMPTS and not any(call.is_ok for call in calls):
             return kind
     return ""
-
-
-def _is_denied_lock(call: Call) -> bool:
-    """Return whether a lock was denied, which is all that a system can do while it is held."""
-    return call.invoke.f == "acquire" and classify_outcome(call.last_op) is Outcome.REJECTED
 
 
 def _format_thresholds(counts: Mapping[str, int]) -> str:
@@ -97,15 +79,11 @@ def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
 
 
 class _Shortfall(NamedTuple):
-    """A missed threshold. `counts` has each count below `minimum`, by the phrase that states it.
-
-    `stopping_faults` are the kinds of fault during which clients kept trying, and never succeeded.
-    """
+    """A missed threshold. `counts` has each count below `minimum`, by the phrase that states it."""
 
     key: str
     minimum: int
     counts: Mapping[str, int]
-    stopping_faults: Sequence[str] = ()
 
     def __str__(self) -> str:
         return (
@@ -114,16 +92,11 @@ class _Shortfall(NamedTuple):
         )
 
 
-def _mostly_lacks_quorum(span: Interval, no_quorum: Sequence[QuorumLoss]) -> bool:
-    """Return whether a quorum was missing for most of `span`, which excuses an outage."""
-    start, end = span
-    return 2 * sum(max(0, min(end, m.end) - max(start, m.start)) for m in no_quorum) > end - start
-
-
 class ThresholdChecker(StagedChecker):
     """Wraps a checker so that a valid verdict requires enough successful operations.
 
-    An invalid verdict is unchanged, because a violation needs no further evidence.
+    An invalid verdict is unchanged, because a violation needs no further evidence. The threshold
+    for operations during faults belongs to the check `coverage`.
 
     Args:
         required_ops: The operations (values of `f`) that must have succeeded.
@@ -141,7 +114,6 @@ class ThresholdChecker(StagedChecker):
         self.name = checker.name
         self._min_ok_ops = _or_default(thresholds.min_ok_ops, DEFAULT_MIN_OK_OPS)
         self._reads_per_node = _or_default(thresholds.reads_per_node, 1)
-        self._min_ok_ops_during_faults = _or_default(thresholds.min_ok_ops_during_faults, 1)
         self._required_ops = tuple(required_ops)
         self._nodes = tuple(nodes)
 
@@ -154,18 +126,11 @@ class ThresholdChecker(StagedChecker):
             yield first
             yield from stages
             return
-        reasons = [*map(str, shortfalls), *_describe_timeouts(history)]
+        reasons = [*map(str, shortfalls), *describe_timeouts(history)]
         message = f"too little observed: {'; '.join(reasons)}"
         reached = {shortfall.key: min(shortfall.counts.values()) for shortfall in shortfalls}
         remedy = suggest_lower_thresholds(reached)
-        if len(shortfalls) == 1 and shortfalls[0].stopping_faults:
-            kinds = [f"`{kind}`" for kind in shortfalls[0].stopping_faults]
-            message = (
-                "the system was safe but unavailable: no violation was found, but no operation "
-                f"succeeded during {join_with_conjunction(kinds, 'or')} faults"
-            )
-            remedy = _OUTAGE_REMEDY
-        elif shortfalls[0].key == "min_ok_ops" and (kind := _find_broken_operation(history)):
+        if shortfalls[0].key == "min_ok_ops" and (kind := _find_broken_operation(history)):
             remedy = f"Every `{kind}` failed. Look for the cause in its errors and the nodes' logs."
         elif shortfalls[0].key == "min_ok_ops" and (unsent := self._find_unsent_operation(history)):
             remedy = (
@@ -211,7 +176,6 @@ class ThresholdChecker(StagedChecker):
         shortfalls = (
             _Shortfall("min_ok_ops", self._min_ok_ops, operations),
             _Shortfall("reads_per_node", self._reads_per_node, reads),
-            self._find_fault_shortfall(history),
         )
         return [shortfall for shortfall in shortfalls if shortfall.counts]
 
@@ -235,30 +199,3 @@ class ThresholdChecker(StagedChecker):
             if count < min(self._min_ok_ops, len(calls)):
                 counts[f"{pluralize(count, 'transaction')} with {access} succeeded"] = count
         return counts
-
-    def _find_fault_shortfall(self, history: History) -> _Shortfall:
-        """Find the kinds of fault during which too few operations succeeded."""
-        faults = find_fault_intervals(history)
-        no_quorum = find_quorum_losses(faults, self._nodes)
-        min_ok = self._min_ok_ops_during_faults
-        ok_times = sorted(
-            call.end_time
-            for call in list_workload_calls(history)
-            if (call.is_ok and not is_local(call.invoke)) or _is_denied_lock(call)
-        )
-        counts = {}
-        stopping_faults = []
-        for kind in dict.fromkeys(fault.kind for fault in faults):
-            injections = [fault for fault in faults if fault.kind == kind]
-            spans = [(fault.start, fault.effect_end) for fault in injections]
-            count = sum(
-                bisect_right(ok_times, end) - bisect_left(ok_times, start)
-                for start, end in merge_intervals(spans)
-            )
-            if count < min_ok and not all(_mostly_lacks_quorum(span, no_quorum) for span in spans):
-                counts[f"{pluralize(count, 'operation')} succeeded during `{kind}` faults"] = count
-                operations = count_operations(history, injections).values()
-                attempts = sum(operation.attempted_during_faults for operation in operations)
-                if not count and attempts >= _SEVERAL_ATTEMPTS:
-                    stopping_faults.append(kind)
-        return _Shortfall("min_ok_ops_during_faults", min_ok, counts, stopping_faults)

@@ -35,6 +35,7 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
+from weaklink.harness.report.coverage_table import format_coverage
 from weaklink.harness.report.evidence import describe_evidence, describe_gap_counts
 from weaklink.harness.report.performance_text import describe_long_startup, summarize_performance
 from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
@@ -73,7 +74,7 @@ _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "un
 MAX_ASSERTIONS_SHOWN = 10
 # The rows of evidence that a summary has without -v. A violation counts however little was tested.
 _ROWS_OF_VIOLATION = ("faults", "warning", "not checked")
-_ROWS_OF_NO_RESULT = (*_ROWS_OF_VIOLATION, "operations", "disabled")
+_ROWS_OF_NO_RESULT = (*_ROWS_OF_VIOLATION, "operations", "coverage", "excluded", "disabled")
 _ROWS_OF_PASS = (*_ROWS_OF_NO_RESULT, "properties", "checks", "recovery", "outage")
 
 
@@ -193,11 +194,13 @@ def _select_evidence(
     shown = [finding for check in results.values() for finding in check.findings]
     gaps = tuple(gap for gap in evidence.gaps if gap.to_finding() not in shown)
     rows = describe_evidence(replace(evidence, gaps=gaps), brief=True)
+    labels = _choose_brief_rows(results)
+    if evidence.coverage.rows and (is_verbose() or "coverage" in labels):
+        rows = _replace_fault_list(rows, format_coverage(evidence.coverage))
     if is_verbose():
         if nearby_faults:
             rows = {"timeline": list(nearby_faults), **rows}
     else:
-        labels = _choose_brief_rows(results)
         rows = {label: lines for label, lines in rows.items() if label in labels}
         if nearby_faults:
             rows["faults"] = list(nearby_faults)
@@ -209,6 +212,14 @@ def _select_evidence(
     if "operations" in rows and (startup := describe_long_startup(performance)):
         rows["operations"].append(startup)
     return rows
+
+
+def _replace_fault_list(rows: Mapping[str, list[str]], table: list[str]) -> dict[str, list[str]]:
+    """Return `rows` with the table of coverage in the place of the faults, which it includes."""
+    return dict(
+        ("coverage", table) if label == "faults" else (label, lines)
+        for label, lines in rows.items()
+    )
 
 
 def _choose_brief_rows(results: Mapping[str, CheckOutcome]) -> Sequence[str]:

@@ -30,11 +30,15 @@ class GapCode(StrEnum):
     EXITS_DURING_STALLS = "exits-during-stalls"
     NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"
     ADAPTER_TASK_FAILED = "adapter-task-failed"
+    EPISODE_UNAVAILABLE = "episode-unavailable"
+    DURABILITY_NOT_TESTED = "durability-not-tested"
 
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"
     RUNS_WITHOUT_VERDICT = "runs-without-verdict"
     FAULTS_NOT_TESTED = "faults-not-tested"
+
+    # Both
     OPERATION_NOT_TESTED = "operation-not-tested"
 
 

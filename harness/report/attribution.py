@@ -63,6 +63,9 @@ _STRICT_DIRECTORIES_CAVEAT = (
     "`--set driver_options.strict_directories=false`, as `weaklink shrink` does."
 )
 
+# That these checks passed rules out no cause of a failure, or is stated separately.
+_UNINFORMATIVE_CHECKS = ("faults-applied", "coverage", "node-crashes", "stats", EVIDENCE_CHECK)
+
 
 class FailureAttribution(Struct, frozen=True):
     """The component that probably caused a failure, and the reason.
@@ -288,6 +291,10 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         return FailureAttribution(
             PLAN, "A fault had no effect, so the run did not test what the plan describes."
         )
+    if check_name == "coverage":
+        return FailureAttribution(
+            PLAN, "The run did not test all that the plan describes. No violation was found."
+        )
     if check_name == "convergence":
         return FailureAttribution(
             PLAN, "The nodes may just need more time to converge. Increase `recovery_time`."
@@ -387,7 +394,7 @@ def find_ruled_out_causes(
         check_name
         for check_name, verdict in verdicts.items()
         if verdict == outcomes[check_name].expected == Verdict.VALID
-        and check_name not in ("faults-applied", "node-crashes", "stats", EVIDENCE_CHECK)
+        and check_name not in _UNINFORMATIVE_CHECKS
     ]
     if passed_checks:
         was_stopped = verdicts.get(INVARIANTS_CHECK) == Verdict.INVALID

@@ -23,7 +23,12 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names
-from weaklink.harness.store.run_evidence import FaultCount, RunEvidence
+from weaklink.harness.report.coverage_table import (
+    describe_exclusions,
+    tabulate_episodes,
+    tabulate_faults,
+)
+from weaklink.harness.store.run_evidence import Coverage, FaultCount, RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome
 from weaklink.harness.store.signature import normalize_message
 from weaklink.nemesis.actions import MAINTENANCE
@@ -61,9 +66,16 @@ def collect_evidence(
     }
     availability = valid.pop("availability").data if "availability" in valid else {}
     measured = outcomes["availability"].data if "availability" in outcomes else {}
+    fault_groups = _group_faults(plan, faults, node_kinds)
+    coverage = Coverage()
+    if plan.has_episodes:
+        coverage = tabulate_episodes(plan, history, faults)
+    elif "coverage" in outcomes:
+        coverage = tabulate_faults(history, fault_groups)
     return RunEvidence(
         operations=count_operations(history, faults),
-        faults=_count_faults(plan, faults, node_kinds),
+        faults=tuple(fault for fault, _ in fault_groups),
+        coverage=coverage,
         role_changes=find_role_changes(history, node_kinds),
         properties={
             name: str(outcome.data.get("evidence") or "holds")
@@ -145,10 +157,10 @@ def _describe_most_frequent_error(failed: Sequence[NemesisEvent]) -> str:
     return f"{count:,} times, first at {format_duration(first.invoked_at)}: {reason}"
 
 
-def _count_faults(
+def _group_faults(
     plan: Plan, faults: Sequence[FaultInterval], node_kinds: Mapping[str, str]
-) -> tuple[FaultCount, ...]:
-    """Count the faults by name and target, in the order of their first occurrence."""
+) -> list[tuple[FaultCount, list[FaultInterval]]]:
+    """Group the injections by name and target, in the order of their first occurrence."""
     links = {
         package: _describe_links(spec.options)
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
@@ -167,7 +179,8 @@ def _count_faults(
 
     tasks = find_tasks_by_package(plan)
     has_several_tasks = len(set(tasks.values())) > 1
-    injections: dict[tuple[str, str], list[str]] = {}
+    injections: dict[tuple[str, str], list[FaultInterval]] = {}
+    texts: dict[tuple[str, str], list[str]] = {}
     for fault in faults:
         target = describe_target(fault)
         affected = _describe_affected(fault, node_kinds)
@@ -176,11 +189,12 @@ def _count_faults(
         if fault.trigger:
             subject = "" if affected == target else affected
             affected = f"{subject} when {fault.trigger}".lstrip()
-        injections.setdefault((fault.name, target), []).append(affected)
-    return tuple(
-        FaultCount(name, target, len(texts), tuple(dict.fromkeys(filter(None, texts))))
-        for (name, target), texts in injections.items()
-    )
+        injections.setdefault((fault.name, target), []).append(fault)
+        texts.setdefault((fault.name, target), []).append(affected)
+    return [
+        (FaultCount(*key, len(group), tuple(dict.fromkeys(filter(None, texts[key])))), group)
+        for key, group in injections.items()
+    ]
 
 
 def _describe_links(options: Mapping[str, Any]) -> str:
@@ -280,12 +294,13 @@ def _describe_unserved(counts: Mapping[str, int]) -> list[str]:
 
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:
-    """Describe only a run's longest outage, warnings, gaps and disabled checks."""
+    """Describe only a run's longest outage, warnings, gaps, exclusions and disabled checks."""
     return _clean_rows(
         {
             "outage": [f"longest {evidence.longest_outage}"] if evidence.longest_outage else [],
             "warning": [f"{name}: {text}" for name, text in evidence.warnings.items()],
             "not checked": [str(gap) for gap in evidence.gaps],
+            "excluded": describe_exclusions(evidence.coverage),
             "disabled": [str(check) for check in evidence.disabled],
         }
     )

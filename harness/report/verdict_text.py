@@ -39,6 +39,7 @@ AUXILIARY_CHECKS = (
     COMPLETENESS_CHECK,
     "availability",
     "faults-applied",
+    "coverage",
     "invariants",
     "liveness",
     "node-crashes",

@@ -12,6 +12,7 @@ from weaklink.harness.analysis.role_changes import RoleChange
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import DisabledCheck
+from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome
 
 
 class FaultCount(Struct, frozen=True):
@@ -31,12 +32,48 @@ class FaultCount(Struct, frozen=True):
     affected: tuple[str, ...] = ()
 
 
+class CoverageRow(Struct, frozen=True):
+    """What all visits of an episode, or all injections of a timed fault, covered.
+
+    Attributes:
+        name: The episode's name, or the fault with its target.
+        count: The number of visits or injections.
+        nodes: What they affected, without repetitions.
+        ok: How often each kind of operation succeeded during the fault. In an episode, that is the
+            last fault.
+        failover: The worst outcome of the failovers, if any was expected.
+        replicas: The worst outcome of comparing the replicas afterward, if they were compared.
+    """
+
+    name: str
+    count: int
+    nodes: tuple[str, ...]
+    ok: Mapping[str, int]
+    failover: FailoverOutcome | None = None
+    replicas: ReplicaOutcome | None = None
+
+
+class Coverage(Struct, frozen=True):
+    """The table of what a run covered.
+
+    Attributes:
+        rows: The episodes or faults, in the order of their first occurrence.
+        has_episodes: Whether the rows are episodes.
+        excluded: Why the standard test left out some episodes, by name.
+    """
+
+    rows: tuple[CoverageRow, ...] = ()
+    has_episodes: bool = False
+    excluded: Mapping[str, str] = {}
+
+
 class RunEvidence(Struct, frozen=True):
     """What a run exercised and checked, and what it did not check.
 
     Attributes:
         operations: The outcomes of each operation, by name.
         faults: The faults that were applied.
+        coverage: What was served during each episode or fault, if the check `coverage` applies.
         role_changes: The changes of roles and membership after the start-up, in time order.
         properties: What each property that holds rests on, by name.
         checks: The same for the other valid checks that state their evidence.
@@ -53,6 +90,7 @@ class RunEvidence(Struct, frozen=True):
 
     operations: Mapping[str, OperationCounts] = {}
     faults: tuple[FaultCount, ...] = ()
+    coverage: Coverage = Coverage()
     role_changes: tuple[RoleChange, ...] = ()
     properties: Mapping[str, str] = {}
     checks: Mapping[str, str] = {}

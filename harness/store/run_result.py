@@ -47,7 +47,9 @@ if TYPE_CHECKING:
 # Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
 # Checks that are meaningful only if the run reached its end.
-END_OF_RUN_CHECKS = frozenset({"convergence", "availability", "limits", "liveness", "corruption"})
+END_OF_RUN_CHECKS = frozenset(
+    {"convergence", "availability", "limits", "liveness", "corruption", "coverage"}
+)
 # The check that a run of custom operations did enough for its other verdicts to mean something.
 EVIDENCE_CHECK = "evidence"
 # Has the gaps that belong to no other check. A run without such gaps does not have this check.

@@ -34,6 +34,12 @@ class EpisodeStart(Struct, frozen=True):
     number: int
     total: int
 
+    @property
+    def position(self) -> str:
+        """A phrase such as "episode 7 of 24", without the total once the episodes repeat."""
+        total = f" of {self.total}" if self.number <= self.total else ""
+        return f"episode {self.number}{total}"
+
 
 class FailoverOutcome(StrEnum):
     """Whether the other nodes served updates while an episode's faults took some nodes out."""
@@ -83,11 +89,20 @@ class RecordedEpisode(Struct, frozen=True):
     @property
     def label(self) -> str:
         """The episode's name with its target, such as "isolate leader (n2)"."""
-        label = f"{self.header.name} {self.header.target}"
-        if self.outcome and len(self.outcome.nodes) == 1:
-            if self.outcome.nodes[0] != self.header.target:
-                label += f" ({self.outcome.nodes[0]})"
-        return label
+        return f"{self.header.name} {self.place}".strip()
+
+    @property
+    def place(self) -> str:
+        """The episode's target, and the node that it stood for, such as "leader (n2)"."""
+        target = self.header.target
+        if self.outcome and len(self.outcome.nodes) == 1 and self.outcome.nodes[0] != target:
+            return f"{target} ({self.outcome.nodes[0]})"
+        return target
+
+    @property
+    def title(self) -> str:
+        """The episode's position and label, such as "episode 7 of 24: isolate n2"."""
+        return f"{self.header.position}: {self.label}"
 
 
 def find_episodes(history: History) -> list[RecordedEpisode]:

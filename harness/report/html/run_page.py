@@ -24,6 +24,7 @@ from weaklink.harness.report.anomaly_files import (
     MAX_PLOTS,
     STATES_PLOT,
 )
+from weaklink.harness.report.coverage_table import is_number_column, list_coverage_cells
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.failure_report import FailureReport, ShrinkSummary
@@ -111,6 +112,7 @@ def write_run_page(
     notes = [*map(str, filter(None, [run.error, *run.notes])), *render_errors]
     fault_events = list_display_events(history)
     outages = describe_outages(history)
+    evidence = collect_evidence(plan, history, outcomes)
 
     cell_suffix = f" ({sanitize_line(format_cell(run.cell))})" if run.cell else ""
     details = {
@@ -134,7 +136,9 @@ def write_run_page(
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
         "checks": build_verdict_rows(outcomes),
         "changed_settings": run.changed_settings,
-        "evidence": describe_evidence(collect_evidence(plan, history, outcomes)),
+        "evidence": describe_evidence(evidence),
+        "coverage": list_coverage_cells(evidence.coverage),
+        "is_number_column": is_number_column,
         "performance": tabulate_performance(run.performance),
         "faults": [build_fault_row(event, outages) for event in fault_events[:MAX_FAULTS]],
         "omitted_faults": max(len(fault_events) - MAX_FAULTS, 0),

@@ -4,24 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import UNSET
+
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
+from weaklink.checker.run.coverage import CoverageChecker, CoverageDemands
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.contracts.checker import Checker, OnlineChecker
+from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.contracts.system import is_import_path, short_name
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
-from weaklink.nemesis.catalog import get_fault_type
+from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, get_fault_type
 from weaklink.systems import STATE_MACHINE_SYSTEMS
+
+# The options with which a plan chooses the nodes of a fault.
+_TARGET_KEYS = ("targets", "trigger")
 
 
 class CheckerBuilder:
@@ -54,7 +60,13 @@ class CheckerBuilder:
             missed_events={
                 fault.name: fault.missed_event for fault in self._built.faults if fault.missed_event
             },
+            in_episodes=plan.has_episodes,
+            optional_effects=_list_optional_effects(plan),
         )
+        if plan.has_episodes or (plan.nemesis and self._built.workload.checkers):
+            checkers[CoverageChecker.name] = CoverageChecker(
+                self._derive_coverage_demands(), self._built.nodes
+            )
         if "availability" not in checkers:  # A workload may bring a different one.
             checkers["availability"] = self._build_availability_checker()
         if plan.limits:
@@ -79,6 +91,29 @@ class CheckerBuilder:
                 checker, self._plan.thresholds, built.operation_names, built.nodes
             )
         return checkers
+
+    def _derive_coverage_demands(self) -> CoverageDemands:
+        """Return what the run must cover. One that shows an expected violation needs less."""
+        plan = self._plan
+        thresholds = plan.thresholds
+        minimum = thresholds.min_ok_ops_during_faults
+        if minimum is UNSET:
+            minimum = 0 if plan.has_episodes else 1  # An episode waits for its requests.
+        checks = self._built.workload.checkers
+        expected = {plan.expect.get(name, Verdict.VALID) for name in checks}
+        must_be_complete = thresholds.all_faults_applied and not plan.expects_violation
+        has_default_power_loss = not plan.has_episodes and any(
+            fault.name == LOSE_UNSYNCED.name and fault.options.keys().isdisjoint(_TARGET_KEYS)
+            for fault in plan.nemesis
+        )
+        return CoverageDemands(
+            min_ok_ops=minimum if Verdict.VALID in expected else 0,
+            service=thresholds.min_ok_ops_during_faults != 0 and not plan.expects_violation,
+            all_faults=thresholds.all_faults_applied,
+            all_episodes=plan.has_episodes and must_be_complete,
+            majority_power_loss=has_default_power_loss and must_be_complete,
+            unavailable_episodes=plan.unavailable_episodes,
+        )
 
     def _build_evidence_checker(self) -> Checker:
         """Construct the check that a workload without checkers did enough to test anything."""
@@ -129,6 +164,26 @@ class CheckerBuilder:
                 checkers[short_name(name)] = self._built.custom_checkers[name]
             else:
                 checkers.setdefault(name, import_object(REGISTRY[name])())
+
+
+def _list_optional_effects(plan: Plan) -> set[str]:
+    """Return the packages of a plan's episodes that may find nothing to act on.
+
+    A preparation only makes the last fault more harmful. An episode does not wait for unsynced
+    data, and only the drivers of programs report that there was none.
+    """
+    if not plan.has_episodes:
+        return set()
+    may_miss = [TORN_WRITE.name]
+    if plan.system.name in STATE_MACHINE_SYSTEMS or plan.driver.is_simulated:
+        may_miss.append(LOSE_UNSYNCED.name)
+    episodes = [fault.options.get("episode") for fault in plan.nemesis]
+    optional = set()
+    for index, package in enumerate(list_package_names(plan)):
+        is_preparation = episodes[index] and episodes[index + 1 : index + 2] == [episodes[index]]
+        if is_preparation or plan.nemesis[index].name in may_miss:
+            optional.add(package)
+    return optional
 
 
 def names_any_check(plan: Plan) -> bool:

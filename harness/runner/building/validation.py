@@ -49,6 +49,7 @@ AUTOMATIC_CHECKS = frozenset(
         "completeness",
         "convergence",
         "corruption",
+        "coverage",
         "effects",
         "evidence",
         "faults-applied",

@@ -108,7 +108,12 @@ def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Check
     original = checkers.get("faults-applied")
     if not isinstance(original, FaultsAppliedChecker):
         original = FaultsAppliedChecker()
-    partial = FaultsAppliedChecker(required=original.required, missed_events=original.missed_events)
+    partial = FaultsAppliedChecker(
+        required=original.required,
+        missed_events=original.missed_events,
+        in_episodes=original.in_episodes,
+        optional_effects=original.optional_effects,
+    )
     return applicable | {"faults-applied": partial}
 
 

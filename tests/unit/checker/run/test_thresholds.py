@@ -7,11 +7,9 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.builders.histories import build_history, fault_op, ok_op
-from tests.unit.checker.run.test_faults_applied import partition_events
+from tests.support.builders.histories import build_history, ok_op
 from weaklink import CasRegisterModel, LinearizabilityChecker, ThresholdChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.run.stats import StatsChecker
 from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
@@ -62,11 +60,6 @@ def test_enough_evidence_is_valid() -> None:
             f"9 `write` operations succeeded, but {MIN_OK_OPS.format(10)}",
         ),
         (ok_ops(10, {"n1": 10}), f"n2 served 0 reads, but {READS_PER_NODE.format(1)}"),
-        (
-            [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)],
-            "0 operations succeeded during `partition` faults, but "
-            "`thresholds.min_ok_ops_during_faults` requires 1",
-        ),
         ([], "0 `read` operations succeeded and 0 `write` operations succeeded, but "
              f"{MIN_OK_OPS.format('10 each')}; n1 served 0 reads and n2 served 0 reads, but "
              f"{READS_PER_NODE.format('1 each')}"),
@@ -80,51 +73,6 @@ def test_too_little_evidence_is_unknown(parts: list[Any], shortfall: str) -> Non
     )
     suggested = yaml.safe_load(result.findings[0].remedy.split("`")[-2])["thresholds"]
     assert check_thresholds(build_history(*parts), **suggested).verdict == Verdict.VALID
-
-
-def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:
-    served = ok_ops(10, {"n1": 9, "n2": 1})
-
-    def kill(node: str) -> list[Any]:
-        return [
-            *fault_op(50, "kill", fault="kill", state="installed", package=node, targets=[node]),
-            *fault_op(90, "start", fault="kill", state="healed", package=node),
-        ]
-
-    def verdict(*parts: list[Any]) -> str:
-        nodes = ("n1", "n2", "n3")
-        checker = ThresholdChecker(
-            LinearizabilityChecker(CasRegisterModel()),
-            Thresholds(reads_per_node=0),
-            ("read",),
-            nodes,
-        )
-        return run_checker(checker, build_history(*served, *parts)).verdict
-
-    partition_fields = {"fault": "partition", "package": "", "targets": ["n3"]}
-    isolate_n3 = [
-        *fault_op(45, "start-partition", state="installed", **partition_fields),
-        *fault_op(80, "stop-partition", state="healed", **partition_fields),
-    ]
-    assert verdict(kill("n1")) == Verdict.UNKNOWN
-    assert verdict(kill("n1"), isolate_n3, ok_op(46, 48, 0, "read", 1)) == Verdict.VALID
-
-
-def test_ok_ops_during_faults_threshold_can_be_met_or_disabled() -> None:
-    during = [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(2, 9, dropped=1)]
-    assert check_thresholds(build_history(*during)).verdict == Verdict.VALID
-    idle = [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)]
-    assert (
-        check_thresholds(build_history(*idle), min_ok_ops_during_faults=0).verdict == Verdict.VALID
-    )
-
-
-@pytest.mark.parametrize(("f", "is_enough"), [("assign", False), ("send", True)])
-def test_local_operation_is_no_success_during_a_fault(f: str, is_enough: bool) -> None:
-    history = build_history(partition_events(50, 60, dropped=1), ok_op(54, 55, 0, f, [1]))
-    checker = ThresholdChecker(StatsChecker(), Thresholds(), (), ("n1", "n2", "n3"))
-    expected = Verdict.VALID if is_enough else Verdict.UNKNOWN
-    assert run_checker(checker, history).verdict == expected
 
 
 def test_invalid_stays_invalid_on_little_evidence() -> None:

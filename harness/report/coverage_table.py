@@ -1,0 +1,152 @@
+"""Build and format the table of what a run covered: a row for each episode, or for each fault."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from textwrap import shorten
+
+from weaklink.harness.analysis.fault_traffic import (
+    FaultTraffic,
+    Period,
+    find_main_periods,
+    merge_fault_periods,
+)
+from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.store.run_evidence import Coverage, CoverageRow, FaultCount
+from weaklink.nemesis.recorded.episodes import (
+    FailoverOutcome,
+    RecordedEpisode,
+    ReplicaOutcome,
+    find_episodes,
+)
+from weaklink.nemesis.recorded.intervals import FaultInterval
+
+MAX_BRIEF_ROWS = 16
+MAX_BRIEF_OPERATIONS = 5  # With more, a brief table has one column for all.
+MAX_BRIEF_NODES_WIDTH = 60
+_LEFT_ALIGNED = frozenset({"episode", "fault", "failover", "replicas", "nodes"})
+# The worst outcome of a row's episodes stands for all.
+_FAILOVER_TEXTS = {FailoverOutcome.UNSERVED: "NO", FailoverOutcome.SERVED: "yes"}
+_REPLICA_TEXTS = {
+    ReplicaOutcome.DIFFERENT: "DIFFER",
+    ReplicaOutcome.BEHIND: "behind",
+    ReplicaOutcome.EQUAL: "equal",
+}
+
+
+def tabulate_faults(
+    history: History, groups: Iterable[tuple[FaultCount, Sequence[FaultInterval]]]
+) -> Coverage:
+    """Return the table of a run with timed faults, given each fault with its injections."""
+    traffic = FaultTraffic(history)
+    rows = (
+        CoverageRow(
+            f"{fault.fault} {fault.target}".strip(),
+            fault.count,
+            fault.affected,
+            _count_successes(traffic, merge_fault_periods(injections)),
+        )
+        for fault, injections in groups
+    )
+    return Coverage(tuple(rows))
+
+
+def tabulate_episodes(plan: Plan, history: History, faults: Sequence[FaultInterval]) -> Coverage:
+    """Return the table of a run with episodes, in the order of their first visits."""
+    traffic = FaultTraffic(history)
+    visits_by_name: dict[str, list[RecordedEpisode]] = {}
+    for episode in find_episodes(history):
+        visits_by_name.setdefault(episode.header.name, []).append(episode)
+
+    rows = []
+    for name, visits in visits_by_name.items():
+        outcomes = [visit.outcome for visit in visits if visit.outcome]
+        failovers = {outcome.failover for outcome in outcomes}
+        replicas = {outcome.replicas for outcome in outcomes}
+        rows.append(
+            CoverageRow(
+                name,
+                len(visits),
+                tuple(dict.fromkeys(visit.place for visit in visits)),
+                _count_successes(traffic, find_main_periods(visits, faults)),
+                next((worst for worst in _FAILOVER_TEXTS if worst in failovers), None),
+                next((worst for worst in _REPLICA_TEXTS if worst in replicas), None),
+            )
+        )
+    return Coverage(tuple(rows), has_episodes=True, excluded=dict(plan.excluded_episodes))
+
+
+def _count_successes(traffic: FaultTraffic, periods: Sequence[Period]) -> dict[str, int]:
+    counts = Counter(request.operation for request in traffic.list_successes(periods))
+    return {operation: counts[operation] for operation in traffic.operations}
+
+
+def list_coverage_cells(coverage: Coverage, *, brief: bool = False) -> list[list[str]]:
+    """Return the table's heading and rows, or [] if it has no rows.
+
+    A `brief` table has a bounded size.
+    """
+    rows = coverage.rows[:MAX_BRIEF_ROWS] if brief else coverage.rows
+    if not rows:
+        return []
+    columns = [
+        ["episode" if coverage.has_episodes else "fault", *(row.name for row in rows)],
+        ["times", *(f"{row.count:,}" for row in rows)],
+    ]
+    if brief and len(rows[0].ok) > MAX_BRIEF_OPERATIONS:
+        columns.append(["all ok", *(f"{sum(row.ok.values()):,}" for row in rows)])
+    else:
+        columns += [[f"{name} ok", *(f"{row.ok[name]:,}" for row in rows)] for name in rows[0].ok]
+    if any(row.failover for row in rows):
+        texts = (_FAILOVER_TEXTS[row.failover] if row.failover else "-" for row in rows)
+        columns.append(["failover", *texts])
+    if any(row.replicas for row in rows):
+        texts = (_REPLICA_TEXTS[row.replicas] if row.replicas else "-" for row in rows)
+        columns.append(["replicas", *texts])
+    separator = ", " if coverage.has_episodes else "; "  # A partition's description has commas.
+    columns.append(["nodes", *(_describe_nodes(row, separator, brief=brief) for row in rows)])
+    return [list(map(sanitize_line, cells)) for cells in zip(*columns, strict=True)]
+
+
+def _describe_nodes(row: CoverageRow, separator: str, *, brief: bool) -> str:
+    text = separator.join(row.nodes)
+    if brief and row.count > 1:
+        return shorten(text, MAX_BRIEF_NODES_WIDTH, placeholder=" ...", break_on_hyphens=False)
+    return text
+
+
+def is_number_column(heading: str) -> bool:
+    """Return whether the column with this heading has numbers."""
+    return heading not in _LEFT_ALIGNED
+
+
+def format_coverage(coverage: Coverage) -> list[str]:
+    """Format the brief table as aligned lines.
+
+    >>> row = CoverageRow("kill tail", 3, ("n3",), {"read": 512, "write": 0})
+    >>> for line in format_coverage(Coverage((row,))):
+    ...     print(line)
+    fault      times  read ok  write ok  nodes
+    kill tail      3      512         0  n3
+    """
+    table = list_coverage_cells(coverage, brief=True)
+    columns = []
+    for column in zip(*table, strict=True):
+        justify = str.rjust if is_number_column(column[0]) else str.ljust
+        width = max(map(len, column))
+        columns.append([justify(cell, width) for cell in column])
+    lines = ["  ".join(cells).rstrip() for cells in zip(*columns, strict=True)]
+    if len(coverage.rows) > MAX_BRIEF_ROWS:
+        lines.append(f"and {len(coverage.rows) - MAX_BRIEF_ROWS:,} more in report.html")
+    return lines
+
+
+def describe_exclusions(coverage: Coverage) -> list[str]:
+    """Return a line for each reason why episodes were left out, with their names."""
+    names_by_reason: dict[str, list[str]] = {}
+    for name, reason in coverage.excluded.items():
+        names_by_reason.setdefault(reason, []).append(name)
+    return [f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items()]
