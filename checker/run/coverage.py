@@ -145,6 +145,15 @@ def _mostly_lacks_quorum(fault: FaultInterval, losses: Sequence[QuorumLoss]) -> 
     return 2 * sum(max(0, overlap) for overlap in overlaps) > fault.effect_end - fault.start
 
 
+def _list_progress(traffic: FaultTraffic, periods: Sequence[Period]) -> list[LedgerEntry]:
+    """Return the successes, and the denials of a lock, which are all that a held lock permits."""
+    return [
+        request
+        for request in traffic.list_served(periods)
+        if request.call.is_ok or request.operation == "acquire"
+    ]
+
+
 def _check_successes(
     history: History,
     traffic: FaultTraffic,
@@ -155,7 +164,7 @@ def _check_successes(
     counts = {
         kind: count
         for kind, periods in periods_by_kind.items()
-        if (count := len(traffic.list_successes(periods))) < minimum
+        if (count := len(_list_progress(traffic, periods))) < minimum
     }
     if not counts:
         return
@@ -200,7 +209,7 @@ def _find_stopped_updates(
         if any(
             _is_update(request) and request.start >= period[0]
             for period in periods
-            for request in traffic.list_successes([period])
+            for request in _list_progress(traffic, [period])
         ):
             continue
         attempts = sum(map(_is_update, traffic.list_stopped(periods)))

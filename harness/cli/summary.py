@@ -195,7 +195,8 @@ def _select_evidence(
     gaps = tuple(gap for gap in evidence.gaps if gap.to_finding() not in shown)
     rows = describe_evidence(replace(evidence, gaps=gaps), brief=True)
     labels = _choose_brief_rows(results)
-    if evidence.coverage.rows and (is_verbose() or "coverage" in labels):
+    shows_coverage = is_verbose() or ("coverage" in labels and not nearby_faults)
+    if evidence.coverage.rows and shows_coverage:
         rows = _replace_fault_list(rows, format_coverage(evidence.coverage))
     if is_verbose():
         if nearby_faults:

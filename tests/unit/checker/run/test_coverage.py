@@ -52,6 +52,12 @@ def test_too_few_successes_during_a_fault_name_the_threshold_that_passes(
     assert not list_codes(CoverageDemands(min_ok_ops=suggested["min_ok_ops_during_faults"]), *rows)
 
 
+@pytest.mark.parametrize(("f", "is_enough"), [("acquire", True), ("cas", False)])
+def test_only_a_denied_lock_counts_as_a_success(f: str, is_enough: bool) -> None:
+    rejection = [(110, 0, "invoke", f, None), (111, 0, "fail", f, None, {"error": "busy"})]
+    assert bool(list_codes(TIMED, PAUSE, rejection)) != is_enough
+
+
 def test_entries_of_one_kind_share_the_threshold() -> None:
     later = fault_rows("pause", 300, 310, "n2", package="pause-2")
     assert not list_codes(TIMED, PAUSE, WRITE, later)
