@@ -19,6 +19,7 @@ from weaklink.harness.analysis.fault_traffic import (
     merge_fault_periods,
 )
 from weaklink.harness.analysis.ledger import LedgerEntry
+from weaklink.harness.base.durations import MS
 from weaklink.harness.client.read_ops import READ_OPS, is_read
 from weaklink.harness.client.served import PLAIN_READ_OPS
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -40,6 +41,7 @@ from weaklink.nemesis.recorded.intervals import (
 # Fewer requests may all miss a working system by chance.
 _SEVERAL_ATTEMPTS = 5
 _MANY_ATTEMPTS = 20
+_MIN_FAILOVER_TIME = 950 * MS  # A fault of a second may be recorded as slightly shorter.
 _MAX_EPISODES_NAMED = 3
 _ALL_READ_OPS = READ_OPS.union(PLAIN_READ_OPS)
 _NO_FAILOVER = "`thresholds: {min_ok_ops_during_faults: 0}`"
@@ -116,14 +118,8 @@ class CoverageChecker:
         faults: Sequence[FaultInterval],
         periods_by_kind: Mapping[str, Sequence[Period]],
     ) -> list[Gap]:
-        """Return the gaps of the kinds of fault that spared a majority of the nodes at least once.
-
-        Other faults may stop the updates of a correct system, as a full disk on every node does.
-        """
-        nodes = set(self._nodes)
-        kinds = {
-            fault.kind for fault in faults if 2 * len(nodes.intersection(fault.nodes)) < len(nodes)
-        }
+        """Return the gaps of the kinds of fault that gave the system a chance to serve."""
+        kinds = {fault.kind for fault in faults if _permits_service(fault, self._nodes)}
         tolerable = {kind: periods for kind, periods in periods_by_kind.items() if kind in kinds}
         if gaps := list(_find_stopped_updates(traffic, tolerable)):
             return gaps
@@ -138,6 +134,15 @@ class CoverageChecker:
             for kind, injections in group_by(faults, lambda fault: fault.kind).items()
             if not all(_mostly_lacks_quorum(fault, losses) for fault in injections)
         }
+
+
+def _permits_service(fault: FaultInterval, nodes: Sequence[NodeId]) -> bool:
+    """Return whether a fault spared a majority of the nodes, and left them time to take over.
+
+    Other faults may stop the updates of a correct system, as a full disk on every node does.
+    """
+    is_minority = 2 * len(set(nodes).intersection(fault.nodes)) < len(nodes)
+    return is_minority and fault.effect_end - fault.start >= _MIN_FAILOVER_TIME
 
 
 def _mostly_lacks_quorum(fault: FaultInterval, losses: Sequence[QuorumLoss]) -> bool:

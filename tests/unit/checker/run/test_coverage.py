@@ -17,7 +17,7 @@ from weaklink.harness.contracts.gaps import GapCode
 
 TIMED = CoverageDemands(min_ok_ops=1, service=True, all_faults=True)
 EPISODES = CoverageDemands(service=True, all_faults=True, all_episodes=True)
-PAUSE = fault_rows("pause", 100, 200, "n1")
+PAUSE = fault_rows("pause", 100, 1200, "n1")
 READ = ok_op(110, 111, 0, "read", 1)
 WRITE = ok_op(112, 113, 0, "write", 1)
 
@@ -59,9 +59,9 @@ def test_only_a_denied_lock_counts_as_a_success(f: str, is_enough: bool) -> None
 
 
 def test_entries_of_one_kind_share_the_threshold() -> None:
-    later = fault_rows("pause", 300, 310, "n2", package="pause-2")
+    later = fault_rows("pause", 1300, 1310, "n2", package="pause-2")
     assert not list_codes(TIMED, PAUSE, WRITE, later)
-    assert list_codes(TIMED, PAUSE, WRITE, fault_rows("kill", 300, 310, "n2"))
+    assert list_codes(TIMED, PAUSE, WRITE, fault_rows("kill", 1300, 1310, "n2"))
 
 
 def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:
@@ -80,12 +80,13 @@ def test_local_operation_is_no_success_during_a_fault(f: str, is_enough: bool) -
     ("rows", "is_gap"),
     [
         ([PAUSE, timeouts("write", 5)], True),
-        ([PAUSE, *(ok_op(120, 210, process, "write", 1) for process in range(1, 6))], True),
+        ([PAUSE, *(ok_op(120, 1210, process, "write", 1) for process in range(1, 6))], True),
         ([PAUSE, timeouts("write", 5), ok_op(99, 102, 9, "write", 1)], True),  # Sent before it.
         ([PAUSE, timeouts("write", 5), WRITE], False),
         ([PAUSE, timeouts("write", 4)], False),
-        ([fault_rows("fill-disk", 100, 200, "n1"), timeouts("write", 30)], True),
-        ([fault_rows("fill-disk", 100, 200, "n1", "n2"), timeouts("write", 30)], False),
+        ([fault_rows("pause", 100, 600, "n1"), timeouts("write", 30)], False),
+        ([fault_rows("fill-disk", 100, 1200, "n1"), timeouts("write", 30)], True),
+        ([fault_rows("fill-disk", 100, 1200, "n1", "n2"), timeouts("write", 30)], False),
     ],
 )
 def test_fault_during_which_only_reads_are_served_is_a_gap(rows: list[Any], is_gap: bool) -> None:
@@ -98,9 +99,9 @@ def test_each_operation_must_be_served_during_some_fault(attempts: int, is_gap: 
     rows = [PAUSE, WRITE, timeouts("cas", attempts)]
     expected = [GapCode.OPERATION_NOT_TESTED] * is_gap
     assert list_codes(TIMED, *rows) == expected
-    assert list_codes(EPISODES, *rows, episode_rows("pause n1", 90, 250)) == expected
+    assert list_codes(EPISODES, *rows, episode_rows("pause n1", 90, 1250)) == expected
     assert not list_codes(
-        EPISODES, *rows, episode_rows("pause n1", 90, 250, failover="not-expected")
+        EPISODES, *rows, episode_rows("pause n1", 90, 1250, failover="not-expected")
     )
 
 
@@ -124,7 +125,7 @@ def test_majority_must_lose_power_together(cuts: list[Any], is_gap: bool) -> Non
 
 
 def test_episode_without_a_failover_names_the_declaration() -> None:
-    rows = [PAUSE, READ, episode_rows("pause n1", 90, 250, failover="unserved")]
+    rows = [PAUSE, READ, episode_rows("pause n1", 90, 1250, failover="unserved")]
     [finding] = check(EPISODES, *rows).findings
     assert (finding.code, finding.details) == (FindingCode.TOO_FEW_OPERATIONS, {"episodes": [1]})
     assert "min_ok_ops_during_faults: 0" in finding.remedy
@@ -134,9 +135,9 @@ def test_episode_without_a_failover_names_the_declaration() -> None:
 def test_fault_that_one_visit_skipped_makes_the_run_unknown() -> None:
     rows = [
         PAUSE,
-        episode_rows("pause n1", 90, 250, 1, 2),
-        fault_op(300, "pause", fault="pause", package="pause", state="skipped", reason="no node"),
-        episode_rows("pause n2", 260, 350, 2, 2, skipped_faults=["pause"]),
+        episode_rows("pause n1", 90, 1250, 1, 2),
+        fault_op(1300, "pause", fault="pause", package="pause", state="skipped", reason="no node"),
+        episode_rows("pause n2", 1260, 1350, 2, 2, skipped_faults=["pause"]),
     ]
     [finding] = check(EPISODES, *rows).findings
     assert (finding.code, finding.identity) == (FindingCode.FAULT_NOT_APPLIED, {"fault": "pause"})
