@@ -12,12 +12,12 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.fault_tolerance import NO_LIMIT, FaultLimit
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.visits import list_default_targets
+from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
 
 DEFAULT_CLIENT_TIMEOUT = SECOND
