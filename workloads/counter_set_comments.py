@@ -1,4 +1,4 @@
-"""The `counter` workload, and Jepsen's counter, set-full, comments and causal-reverse workloads.
+"""Jepsen's counter, set-full, comments and causal-reverse workloads.
 
 Each one adds entries under a key and reads all of them back. The entries are stored in lists, so
 the system only needs to support list-append transactions.
@@ -12,7 +12,6 @@ from random import Random
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from weaklink.checker.workloads.counter import CounterBoundsChecker
 from weaklink.checker.workloads.isolation_anomalies import CausalReverseChecker, CommentsChecker
@@ -151,22 +150,3 @@ build_comments_workload = _make_ledger_factory(
 build_causal_reverse_workload = _make_ledger_factory(
     "causal-reverse", CausalReverseChecker(), LedgerSettings("write", 2, list)
 )
-
-
-class IncrementOptions(LedgerOptions):
-    """Increment and read counters."""
-
-    keys: Count = 1
-
-
-def build_counter_workload(
-    options: IncrementOptions, *, nodes: Sequence[NodeId], rng: Random
-) -> Workload:
-    """Build the `counter` workload. It always adds 1, so a system's own counter can run it."""
-    base = build_jepsen_counter_workload(options, nodes=nodes, rng=rng)
-    return replace(
-        base,
-        name="counter",
-        generator=gen.map(lambda op: replace(op, value=1) if op.f == "add" else op, base.generator),
-        native_operations=base.workload_operations,
-    )

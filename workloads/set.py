@@ -1,4 +1,4 @@
-"""The `set` workload, which adds unique elements to sets and finally reads them from each node.
+"""The `set` workload, which adds unique elements to sets, and reads them through each node.
 
 It may also remove elements. None is added again, so its last operation decides its final state.
 """
@@ -10,25 +10,31 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.run.lost_writes import LostWritesChecker
+from weaklink.checker.workloads.fresh_reads import FreshReadsChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.analysis.replica_lag import MAX_CATCH_UP_TIME, SetProgress
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, PositiveDuration, Probability
+from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import REPLICAS_SETTLED
 from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
+from weaklink.workloads.checkpoint import read_through_each_node
 from weaklink.workloads.register import (
     FINAL_READ_ATTEMPTS,
     FINAL_READ_RETRY_DELAY,
     FeedbackGenerator,
     retry_final_reads,
 )
+
+DEFAULT_READ_RATIO = 0.25
+ELEMENTS_READ_PER_OP = 500  # On average. It keeps the size of a history linear in its length.
 
 
 class ReadUntilConverged(Struct, frozen=True):
@@ -104,7 +110,10 @@ class SetOptions(WorkloadOptions):
 
     Attributes:
         keys: The number of sets.
-        read_ratio: The fraction of operations that are reads.
+        read_ratio: The fraction of operations that are reads. By default it is a quarter, and
+            falls once a set has 2,000 elements, because each read returns all of them.
+        stale_reads: Allow a read to miss acknowledged updates. Only the final reads must then be
+            complete.
         delete_ratio: The fraction of updates that remove an element, which must then stay absent.
         duplicates: Allow an element to appear twice, for example if a proxy retries requests.
         max_loss_age: Allow a crash to lose the updates that were acknowledged at most this long
@@ -112,9 +121,10 @@ class SetOptions(WorkloadOptions):
     """
 
     keys: Count = 1
-    read_ratio: Probability = 0.1
+    read_ratio: Probability | UnsetType = UNSET
     delete_ratio: Probability = 0.0
     duplicates: bool = False
+    stale_reads: bool = False
     max_loss_age: PositiveDuration | None = None
 
 
@@ -126,6 +136,7 @@ class SetOpGenerator:
         self._options = options
         self._rng = rng
         self._elements = count(1)
+        self._sizes = dict.fromkeys(self.keys, 0)  # Upper bounds.
         self._pending_adds: dict[ProcessId, Op] = {}
         self._removable: dict[Any, list[int]] = {key: [] for key in self.keys}  # Newest last.
 
@@ -133,14 +144,20 @@ class SetOpGenerator:
         """Return an operation on a random set."""
         rng = self._rng
         key = self.keys[int(rng.random() * len(self.keys))]
-        if rng.random() < self._options.read_ratio:
+        if rng.random() < self._choose_read_ratio(key):
             return invoke("elements", key=key)
         removable = self._removable[key]
         if removable and rng.random() < self._options.delete_ratio:
             # The age is log-uniform, to reach elements in memory as well as in old files.
             age = int((len(removable) + 1) ** rng.random())
             return invoke("remove", removable.pop(-age), key=key)
+        self._sizes[key] += 1
         return invoke("add", next(self._elements), key=key)
+
+    def _choose_read_ratio(self, key: int) -> float:
+        if self._options.read_ratio is not UNSET:
+            return self._options.read_ratio
+        return min(DEFAULT_READ_RATIO, ELEMENTS_READ_PER_OP / max(1, self._sizes[key]))
 
     def on_event(self, event: Op) -> None:
         """Make an element removable once its add is acknowledged."""
@@ -179,6 +196,10 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
     checker = LostWritesChecker(
         allow_duplicates=options.duplicates, max_loss_age=options.max_loss_age
     )
+    checkers: dict[str, Checker] = {"lost-writes": checker}
+    if not options.stale_reads:
+        checkers["fresh-reads"] = FreshReadsChecker(options.max_loss_age)
+    reads = [invoke("elements", key=key) for key in keys]
     final_reads = [invoke("elements", key=key, node=node) for key in keys for node in nodes]
     return Workload(
         name="set",
@@ -188,5 +209,6 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
         supports_pinned_clients=True,
         final_generator=ReadUntilConverged(tuple(final_reads), retry_final_reads(final_reads)),
         service_sequence=ServiceSequence(source.check_service, lambda: keys),
-        checkers={"lost-writes": checker},
+        checkpoint_reads=read_through_each_node(reads, nodes),
+        checkers=checkers,
     )

@@ -1,4 +1,4 @@
-"""Jepsen's `bank`, `long-fork` and `adya` workloads, which look for isolation anomalies."""
+"""Jepsen's `long-fork` and `adya` workloads, which look for isolation anomalies."""
 
 from __future__ import annotations
 
@@ -6,26 +6,20 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import count, islice
 from random import Random
-from typing import Annotated, Any
+from typing import Any
 
-from msgspec import Meta
-
-from weaklink.checker.base.op_queries import MalformedHistoryError
-from weaklink.checker.workloads.bank import BankChecker, parse_balances
 from weaklink.checker.workloads.isolation_anomalies import LongForkChecker, WriteSkewChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.options import MAX_COUNT, Count, Probability
+from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, invoke
-from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.transactions import has_read
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
-    RecipeClientWrapper,
     complete_ok,
     propagate_failure,
 )
@@ -33,101 +27,6 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
 # At most one may be inserted. Each targets a different table.
 EXCLUSIVE_ROWS = ([1, None], [None, 2])
 RECENT_GROUPS = 3  # Reads choose from this many most recently written groups of keys.
-
-
-class BankWorkloadClient(OpAdapter):
-    """A bank client that stores each account as a list of credits and debits.
-
-    `settings` is the list of accounts.
-    """
-
-    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Transfer money, or read all balances, in a single transaction."""
-        if op.f == "transfer":
-            amount = op.value["amount"]
-            micro_ops = [
-                ["append", op.value["from"], -amount],
-                ["append", op.value["to"], amount],
-            ]
-        else:
-            micro_ops = [["r", account, None] for account in self.settings]
-        response: Op = yield SubOp("txn", micro_ops)
-        if response.type != OK:
-            return propagate_failure(op, response)
-        if op.f == "transfer":
-            return complete_ok(op, op.value, response)
-        return complete_ok(
-            op, {account: sum(deltas or ()) for _, account, deltas in response.value}, response
-        )
-
-
-class BankOptions(WorkloadOptions):
-    """Transfer money between accounts, and check that every read sees the same total.
-
-    Attributes:
-        accounts: The number of accounts.
-        read_ratio: The fraction of operations that read all accounts.
-        max_transfer: The largest amount of one transfer.
-    """
-
-    accounts: Annotated[int, Meta(ge=2, le=MAX_COUNT)] = 8
-    read_ratio: Probability = 0.5
-    max_transfer: Count = 5
-
-
-def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build the `bank` workload. Accounts may be overdrawn.
-
-    The total must keep its initial value. Emulated accounts start empty. A system's own accounts
-    may have initial balances, which the first read reveals.
-    """
-    accounts = list(range(options.accounts))
-    read_ratio = options.read_ratio
-    max_transfer = options.max_transfer
-
-    def next_op(ctx: gen.Context) -> Op:
-        if rng.random() < read_ratio:
-            return invoke("read")
-        source, target = rng.sample(accounts, 2)
-        return invoke(
-            "transfer", {"from": source, "to": target, "amount": rng.randint(1, max_transfer)}
-        )
-
-    def check_service(account: int) -> ServiceSteps:
-        before = _read_balances((yield ServiceStep(invoke("read"))).result)
-        # A program may number its accounts from 1, and then rejects transfers with account 0.
-        known = [other for other in accounts if str(other) in (before or ())]
-        candidates = known if len(known) > 1 else accounts
-        source = max(candidates, key=lambda other: (before or {}).get(str(other)) or 0)
-        target = account
-        if account == source or account not in candidates:
-            target = candidates[candidates.index(source) - 1]
-        yield ServiceStep(invoke("transfer", {"from": source, "to": target, "amount": 1}))
-        yield ServiceStep(
-            invoke("read"), lambda result: before is None or _read_balances(result) != before
-        )
-
-    return Workload(
-        name="bank",
-        required_operations=frozenset({"txn"}),
-        generator=gen.to_generator(next_op),
-        supports_pinned_clients=True,
-        final_generator=retry_final_reads([invoke("read", node=node) for node in nodes]),
-        checkers={"bank": BankChecker(accounts=(), negative=True)},
-        emulation_checkers={"bank": BankChecker(0, accounts, negative=True)},
-        wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),
-        workload_operations=frozenset({"transfer", "read"}),
-        native_operations=frozenset({"transfer", "read"}),
-        service_sequence=ServiceSequence(check_service, lambda: accounts),
-    )
-
-
-def _read_balances(result: Any) -> dict[str, int | None] | None:
-    """Return the balance of each account, or None if the checker will reject the read's result."""
-    try:
-        return {str(account): balance for account, balance in parse_balances(result).items()}
-    except MalformedHistoryError:
-        return None
 
 
 class LongForkOptions(WorkloadOptions):

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.base.loss_age import CrashTimeline, LossAge
 from weaklink.checker.base.op_queries import filter_calls, group_by, group_by_key, ok_calls
 from weaklink.checker.base.violation import (
     ConsistencyRule,
@@ -24,7 +25,6 @@ from weaklink.checker.base.violation import (
     result_from_violations,
 )
 from weaklink.checker.run.convergence import LAG_REMEDY
-from weaklink.checker.run.loss_age import CrashTimeline, LossAge
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -358,8 +358,8 @@ def _mention_stale_reads(result: CheckResult, count: int) -> CheckResult:
     if not count or result.verdict != Verdict.VALID:
         return result
     statement = (
-        f"{formatting.pluralize(count, 'earlier read')} lacked acknowledged elements, which `set` "
-        "allows. The workloads `set-full` and `register` forbid stale reads"
+        f"{formatting.pluralize(count, 'earlier read')} lacked acknowledged elements, which "
+        "this check allows"
     )
     return replace(result, data={**result.data, "stale_reads": count, "statement": statement})
 

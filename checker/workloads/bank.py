@@ -115,7 +115,7 @@ class BankChecker(IndependentChecker):
         each.
         """
         reads = sort_by_completion(ok_calls(calls, "read"))
-        balances = _read_balances_by_name(reads)
+        balances = read_balances_by_name(reads)
         first = next(filter(None, balances), {})
         total = self._total
         if total is None:
@@ -142,7 +142,7 @@ class BankChecker(IndependentChecker):
         return KeyResult(data, _explain_first_error(errors, total, calls))
 
 
-def _read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]:
+def read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]:
     """Return each read's balances by account name, which is a string as in JSON."""
     balances = [parse_balances(read.result, read.last_op.index) for read in reads]
     if set(map(type, chain.from_iterable(balances))) in ({int}, {str}):

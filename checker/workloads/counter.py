@@ -40,28 +40,32 @@ class CounterBoundsChecker(IndependentChecker):
 
         The result's `data` lists all `reads`, and the `errors` among them, as `[min, value, max]`.
         """
-        adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
-        acked = ok_calls(adds, "add")
-        inc_invoked = _cumulative_sum((parse_amount(add.invoke), add.invoke.time) for add in adds)
-        inc_acked = _cumulative_sum((parse_amount(add.invoke), add.end_time) for add in acked)
-        dec_invoked = _cumulative_sum((-parse_amount(add.invoke), add.invoke.time) for add in adds)
-        dec_acked = _cumulative_sum((-parse_amount(add.invoke), add.end_time) for add in acked)
-
-        reads = sort_by_completion(ok_calls(calls, "read"))
-        rows = []
-        for read in reads:
-            # An add that is invoked at the instant the read returns may count.
-            called = read.invoke.time
-            returned = read.end_time + 1
-            lowest = inc_acked(called) - dec_invoked(returned)
-            highest = inc_invoked(returned) - dec_acked(called)
-            rows.append([lowest, parse_amount(read.last_op), highest])
-
-        errors = [(read, row) for read, row in zip(reads, rows, strict=True) if row != sorted(row)]
-        data = {"reads": rows, "errors": [row for _, row in errors]}
+        reads = list_read_bounds(calls)
+        errors = [(read, row) for read, row in reads if row != sorted(row)]
+        data = {"reads": [row for _, row in reads], "errors": [row for _, row in errors]}
         if not errors:
             return KeyResult(data, unknown_reason=None if reads else NO_READS)
         return KeyResult(data, _explain_out_of_bounds(*errors[0], calls, len(errors)))
+
+
+def list_read_bounds(calls: Sequence[Call]) -> list[tuple[Call, list[int]]]:
+    """Return each successful read of one counter, with `[lowest possible, value, highest]`."""
+    adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
+    acked = ok_calls(adds, "add")
+    inc_invoked = _cumulative_sum((parse_amount(add.invoke), add.invoke.time) for add in adds)
+    inc_acked = _cumulative_sum((parse_amount(add.invoke), add.end_time) for add in acked)
+    dec_invoked = _cumulative_sum((-parse_amount(add.invoke), add.invoke.time) for add in adds)
+    dec_acked = _cumulative_sum((-parse_amount(add.invoke), add.end_time) for add in acked)
+
+    rows = []
+    for read in sort_by_completion(ok_calls(calls, "read")):
+        # An add that is invoked at the instant the read returns may count.
+        called = read.invoke.time
+        returned = read.end_time + 1
+        lowest = inc_acked(called) - dec_invoked(returned)
+        highest = inc_invoked(returned) - dec_acked(called)
+        rows.append((read, [lowest, parse_amount(read.last_op), highest]))
+    return rows
 
 
 def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:

@@ -179,3 +179,8 @@ def example_placeholders(f: str) -> dict[str, Any]:
 def find_keyless_requests(requests: Mapping[Any, object]) -> frozenset[str]:
     """Return the names of the operations whose request templates have no `{key}` placeholder."""
     return frozenset(f for f in requests if not re.search(rb"\{key\b", encode(requests[f])))
+
+
+def find_value_requests(requests: Mapping[Any, object]) -> frozenset[str]:
+    """Return the names of the operations whose request templates have a `{value}` placeholder."""
+    return frozenset(f for f in requests if re.search(rb"\{value[:}]", encode(requests[f])))

@@ -372,6 +372,7 @@ class ClientSettings(Struct, frozen=True, kw_only=True):
         read_operations: The operations that change nothing. They complete as `fail` on a timeout;
             all others complete as `info`.
         keyless_operations: The operations whose requests do not include the key.
+        value_operations: The operations whose requests in the plan include the value.
         user_defined_operations: The operations whose requests the plan defines.
         timeout: The time limit of an operation, in nanoseconds.
         operation_timeouts: The time limits of operations that differ from `timeout`.
@@ -383,6 +384,7 @@ class ClientSettings(Struct, frozen=True, kw_only=True):
     packages: tuple[str, ...] = ()
     read_operations: frozenset[str] = frozenset({"read", "elements"})
     keyless_operations: frozenset[str] = frozenset()
+    value_operations: frozenset[str] = frozenset()
     user_defined_operations: frozenset[str] = frozenset()
     timeout: Nanos = 2 * SECOND
     operation_timeouts: Mapping[str, Nanos] = {}

@@ -76,6 +76,8 @@ class Workload(Struct, frozen=True):
             `wrap_client` is not used.
         emulation_checkers: Replace `checkers` on a system that needs `wrap_client`, if they can
             then assume more about the initial state.
+        valueless_variant: Replaces this workload if the system performs `native_operations`, but
+            its clients may ignore their values.
         roles: The node roles to which clients address their requests.
         keys: The number of keys in use.
         rate: The default number of operations per second, for plans that set no rate.
@@ -122,8 +124,11 @@ class Workload(Struct, frozen=True):
     service_sequence: ServiceSequence | None = None
     value_size: int = 0
     checkpoint_reads: Callable[[], Any] | None = None  # harness.generator.GeneratorLike
+    valueless_variant: Workload | None = None
 
-    def for_system(self, supports: frozenset[str]) -> Workload:
+    def for_system(
+        self, supports: frozenset[str], with_value: frozenset[str] = frozenset()
+    ) -> Workload:
         """Return the variant of this workload to run on a particular system.
 
         Some workloads emulate their operations in the client (`wrap_client`), using simpler
@@ -132,13 +137,17 @@ class Workload(Struct, frozen=True):
 
         Args:
             supports: The names of the operations that the system implements.
+            with_value: Those whose requests are known to include the operation's value.
 
         Returns:
             A copy without the emulation if the system implements all those operations. Otherwise
                 the workload with its emulation.
         """
         if self.native_operations and self.native_operations <= _omit_homonyms(supports):
-            return replace(self, required_operations=self.native_operations, wrap_client=None)
+            variant = self
+            if self.valueless_variant and not self.native_operations & with_value:
+                variant = self.valueless_variant
+            return replace(variant, required_operations=self.native_operations, wrap_client=None)
         if self.emulation_checkers:
             return replace(self, checkers=self.emulation_checkers)
         return self

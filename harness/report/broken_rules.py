@@ -56,8 +56,11 @@ _RULES: dict[str, tuple[FindingCode, ...]] = {
     "A counter must count each acknowledged request once, and each unanswered one at most once.": (
         FindingCode.COUNTER_TOO_LOW,
         FindingCode.COUNTER_TOO_HIGH,
+        FindingCode.COUNTER_UNEXPLAINED,
         FindingCode.WRONG_FINAL_SUM,
     ),
+    "A balance must reflect each acknowledged transfer once, and each unanswered one at most "
+    "once.": (FindingCode.BANK_UNEXPLAINED_BALANCE,),
     # Locks and recipes
     "Only one client may hold a lock at a time.": (FindingCode.TWO_LOCK_HOLDERS,),
     "Only one client may be the leader at a time.": (FindingCode.TWO_LEADERS,),

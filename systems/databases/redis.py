@@ -33,6 +33,7 @@ from weaklink.harness.client.request_rendering import (
     check_placeholders,
     example_placeholders,
     find_keyless_requests,
+    find_value_requests,
 )
 from weaklink.harness.contracts.external_system import (
     ClientLibrary,
@@ -126,6 +127,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
                 self.client_settings,
                 user_defined_operations=self.supports,
                 keyless_operations=find_keyless_requests(options.client.redis),
+                value_operations=find_value_requests(options.client.redis),
             )
         has_replicas = len(self.nodes) > 1
         sentinels = options.sentinels

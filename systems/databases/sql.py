@@ -23,6 +23,7 @@ from weaklink.harness.client.request_rendering import (
     READ_OPERATIONS,
     example_placeholders,
     find_keyless_requests,
+    find_value_requests,
 )
 from weaklink.harness.client.sql import PlanStatements, check_statements
 from weaklink.harness.client.sql_dialects import PARTITIONED_TABLE, SqlDialect
@@ -84,6 +85,7 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
                 self.client_settings,
                 user_defined_operations=self.supports,
                 keyless_operations=find_keyless_requests(statements),
+                value_operations=find_value_requests(statements),
             )
 
     @cached_property

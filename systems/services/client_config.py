@@ -18,6 +18,7 @@ from weaklink.harness.client.request_rendering import (
     check_placeholders,
     example_placeholders,
     find_keyless_requests,
+    find_value_requests,
     pair_with_paths,
 )
 from weaklink.harness.client.requests import CommandArgv, HttpRequest, check_one_of
@@ -146,6 +147,11 @@ def find_defined_operations(options: ClientOptions) -> frozenset[str]:
 def find_keyless_operations(options: ClientOptions) -> frozenset[str]:
     """Return the names of the operations whose request templates have no `{key}` placeholder."""
     return find_keyless_requests(_get_requests(options))
+
+
+def find_value_operations(options: ClientOptions) -> frozenset[str]:
+    """Return the names of the operations whose request templates have a `{value}` placeholder."""
+    return find_value_requests(_get_requests(options))
 
 
 def _get_requests(options: ClientOptions) -> Mapping[str, object]:

@@ -81,6 +81,7 @@ from weaklink.systems.services import program_operations as operations
 from weaklink.systems.services.client_config import (
     find_defined_operations,
     find_keyless_operations,
+    find_value_operations,
     make_client_factory,
 )
 from weaklink.systems.services.cluster_steps import ClusterStep
@@ -272,6 +273,7 @@ class ProgramSystem(ExternalSystem):
         self.client_settings = ClientSettings(
             library=library,
             read_operations=factory.read_operations if factory else frozenset(),
+            value_operations=find_value_operations(client) if client else frozenset(),
             keyless_operations=find_keyless_operations(client) if client else frozenset(),
             user_defined_operations=find_defined_operations(client) if client else frozenset(),
             timeout=options.timeout,

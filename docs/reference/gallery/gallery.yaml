@@ -205,6 +205,12 @@ families:
           This counter is only ever incremented. The later operation nevertheless found a lower
           value than the earlier one had left.
         source: {command: check, history: counter-decreased.jsonl, model: zookeeper-counter}
+      - kind: counter-unexplained
+        title: Counter with an unexplained change
+        text: >
+          The counter rose by more than the adds between the two reads. An earlier add got no answer,
+          and may have taken effect late, but its amount does not fit. So one add counted twice.
+        source: {command: check, history: counter-unexplained.jsonl, model: increments}
       - kind: wrong-final-sum
         title: Wrong final sum
         text: >
@@ -654,6 +660,12 @@ families:
           read in red found another total, and the transfers next to it are those whose amount
           equals the difference.
         source: {command: run, plan: raft-bank, time_limit: 4s, set: [system.bug=txn-half-applied, *no_invariants]}
+      - kind: bank-unexplained-balance
+        title: Lost transfer
+        text: >
+          Both reads found the right total. But a transfer succeeded between them, and the read in
+          red does not reflect it.
+        source: {command: check, history: bank-unexplained-balance.jsonl, model: transfers}
       - kind: long-fork
         title: Long fork
         text: >

@@ -17,6 +17,7 @@ from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors
 from weaklink.harness.contracts.driver import SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
@@ -44,6 +45,12 @@ _UNRELATED_FIELDS = frozenset(
         "driver_options",
     }
 )
+
+
+def _select_variant(workload: Workload, system: System) -> Workload:
+    if isinstance(system, ExternalSystem):
+        return workload.for_system(system.supports, system.client_settings.value_operations)
+    return workload.for_system(system.supports)
 
 
 class ResolvedPlan:
@@ -99,7 +106,7 @@ class ResolvedPlan:
         if self.unbound_system:
             self._apply_workload_defaults()
         if self.valid_system and self.valid_workload:
-            self.valid_workload = self.valid_workload.for_system(self.valid_system.supports)
+            self.valid_workload = _select_variant(self.valid_workload, self.valid_system)
         if self.valid_system and (plan.fuzz.tolerated_faults or plan.fuzz.excluded_faults):
             self.valid_system.capabilities = add_plan_faults(self.valid_system, plan.fuzz)
 

@@ -177,7 +177,7 @@ def _select_applicable_checkers(checkers: dict[str, Checker], run: StoredRun) ->
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
-    for name in (EVIDENCE_CHECK, "convergence"):
+    for name in (EVIDENCE_CHECK, "convergence", "fresh-reads", "increments", "transfers"):
         if saved_results and name not in saved_results:  # It did not apply to this run.
             checkers.pop(name, None)
     return node_reports.add_node_report_checkers(checkers, run.history)

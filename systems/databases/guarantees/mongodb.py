@@ -58,8 +58,12 @@ _GUARANTEES = (
         system_options=_LINEARIZABLE,
         source=f"{_MANUAL}/reference/read-concern-linearizable/",
     ),
+    # The read concern `linearizable` is promised only for a read of one document.
     Guarantee(
-        workload="set", system_options=_MAJORITY, source=f"{_MANUAL}/reference/write-concern/"
+        workload="set",
+        workload_options={"stale_reads": True},
+        system_options=_MAJORITY,
+        source=f"{_MANUAL}/reference/write-concern/",
     ),
 )
 _SAFE_SETTINGS: dict[str, SafeValues] = {

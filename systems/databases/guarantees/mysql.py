@@ -65,7 +65,8 @@ _MARIADB_GUARANTEES = (
     Guarantee(workload="cas-register", source=_MARIADB_ISOLATION),
 )
 _GALERA_GUARANTEES = (
-    _MARIADB_DURABILITY,
+    # Without `wsrep_sync_wait`, a node reads before it has applied the others' commits.
+    replace(_MARIADB_DURABILITY, workload_options={"stale_reads": True}),
     _MARIADB_SNAPSHOTS,
     Guarantee(
         workload="register",

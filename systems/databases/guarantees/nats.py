@@ -24,7 +24,8 @@ from weaklink.systems.databases.nats_spellings import StreamType
 _DURABILITY = "https://docs.nats.io/nats-concepts/jetstream"
 _DEDUPLICATION = "https://docs.nats.io/using-nats/developer/develop_jetstream/model_deep_dive"
 # All sets would share one stream, and the final reads would consume it once for each.
-_ONE_SET = {"keys": 1}
+# A deposed leader may answer a read from an old state.
+_ONE_SET = {"keys": 1, "stale_reads": True}
 # Two seconds of `ack_wait`, twice the error of a clock, and a margin.
 _REDELIVERY_TIME = "10s"
 _DUPLICATE_WINDOW = FaultLimit(

@@ -75,15 +75,17 @@ def declare_patroni(
             "Without `synchronous_mode_strict`, a failover may lose acknowledged writes.",
         )
     # No isolation level is promised across a failover, because a commit that no standby has
-    # confirmed can become visible, and then be lost.
+    # confirmed can become visible, and then be lost. A deposed primary may also answer reads.
     durability = Guarantee(
         workload="set",
+        workload_options={"stale_reads": True},
         system_options={"dynamic": _SYNCHRONOUS_MODE},
         source="https://patroni.readthedocs.io/en/latest/replication_modes.html",
     )
     # Each snapshot still has only whole transactions.
     snapshots = Guarantee(
         workload="bank",
+        workload_options={"stale_reads": True},
         system_options={"dynamic": _SYNCHRONOUS_MODE, "isolation": "repeatable read"},
         source=_ISOLATION,
     )
