@@ -13,7 +13,7 @@ from tests.support.oracles.sums import is_set_read_fresh
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import INFO, Op, invoke, ok
+from weaklink.harness.history.op import INFO, WATCH, Op, invoke, ok
 
 
 def run_set(rng: Random, stale_rate: float) -> History:
@@ -80,6 +80,6 @@ def test_lost_element_is_reported_once() -> None:
     ],
 )
 def test_only_an_inspected_replica_may_lag(stage: str, fields: Any, verdict: str) -> None:
-    mark = Op(0, 0, "nemesis", INFO, STAGE_F, str(stage))
+    mark = Op(0, 0, WATCH, INFO, STAGE_F, str(stage))
     history = build(*add(1), mark, *read(**fields), *read(1, **fields))
     assert check_as(history, "fresh-reads").verdict == verdict
