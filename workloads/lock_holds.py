@@ -25,9 +25,8 @@ BACKOFF = 100 * MS  # After a failed acquire.
 ORDINARY_HOLD = 400 * MS
 SPANNING_HOLD = 3 * SECOND  # From the first failed request. Most failovers are shorter.
 MAX_WAIT_FOR_NODE = 10 * SECOND  # A release through a failing node could leave the lock behind.
-# Brief holds make sure that the lock changes hands, even in a short run or under constant faults.
+# The lock must change hands often enough even in a short run. Later, every other hold is brief.
 FIRST_BRIEF_HOLDS = DEFAULT_MIN_OK_OPS + 2
-BRIEF_HOLDS_AFTER_LONG = 3
 LEASES_BETWEEN_OVERSTAYS = 4  # Unless a fault causes an overstay sooner.
 
 
@@ -71,7 +70,8 @@ class HoldScheduler:
         self._lease = lease
         self._varies_holds = varies_holds
         self._holds: dict[ProcessId, _Hold] = {}
-        self._brief_holds_left = FIRST_BRIEF_HOLDS
+        self._release_count = 0
+        self._was_brief = False
         self._last_overstay: Nanos = 0
         self._serving_nodes: set[int] = set()
         # When each thread, by its bit, sent its pending request to a node that was serving.
@@ -140,9 +140,9 @@ class HoldScheduler:
         elif event.f == "acquire" and event.type == OK:
             self._start_hold(event, node, ctx.time)
         elif event.f == "release":
-            hold = self._holds.pop(event.process, None)
-            if hold and hold.is_brief and event.type == OK:
-                self._brief_holds_left = max(0, self._brief_holds_left - 1)
+            self._holds.pop(event.process, None)
+            if event.type == OK:
+                self._release_count += 1
         return self
 
     def _start_hold(self, acquire: Op, node: int, now: Nanos) -> None:
@@ -157,9 +157,12 @@ class HoldScheduler:
         self._holds[acquire.process] = hold
         if follows_overstay:
             return  # It must outlast the late release, and some acquires after that.
-        if self._brief_holds_left or not (self._varies_holds and self._denies_acquires):
-            hold.is_brief = True
-        elif self._lease and now >= self._last_overstay + LEASES_BETWEEN_OVERSTAYS * self._lease:
+        may_last = self._varies_holds and self._denies_acquires and self._was_brief
+        hold.is_brief = self._release_count < FIRST_BRIEF_HOLDS or not may_last
+        self._was_brief = hold.is_brief
+        if hold.is_brief or self._lease is None:
+            return
+        if now >= self._last_overstay + LEASES_BETWEEN_OVERSTAYS * self._lease:
             self._overstay(hold, self._lease)
 
     def _span_fault(self, now: Nanos) -> None:
@@ -170,14 +173,11 @@ class HoldScheduler:
             if self._lease and self._lease <= SPANNING_HOLD:
                 self._overstay(hold, self._lease)
             else:
-                self._prolong(hold, now + SPANNING_HOLD)
+                hold.until = now + SPANNING_HOLD
+                hold.is_long = True
 
     def _overstay(self, hold: _Hold, lease: Nanos) -> None:
         """Keep a lock until another client has it, or until it should long have expired."""
         self._last_overstay = hold.start
-        self._prolong(hold, hold.start + 2 * lease + SECOND)
-
-    def _prolong(self, hold: _Hold, until: Nanos) -> None:
-        hold.until = until
+        hold.until = hold.start + 2 * lease + SECOND
         hold.is_long = True
-        self._brief_holds_left = BRIEF_HOLDS_AFTER_LONG

@@ -385,7 +385,7 @@ families:
         text: >
           The first acquisition finished before the second began. The second got a lower token, so a
           store that checks tokens would take it for the older one.
-        source: {command: check, history: token-not-increasing.csv, model: lock}
+        source: {command: check, history: token-not-increasing.csv, model: 'lock:{"fencing":true}'}
       - kind: token-reused
         title: Fencing token issued twice
         text: >
