@@ -35,6 +35,7 @@ from weaklink.harness.plan.schema import (
     PlanSection,
 )
 from weaklink.harness.plan.yaml_source import PlanNode
+from weaklink.nemesis.catalog import HTTP, STEP
 
 if TYPE_CHECKING:
     from weaklink.apps.sweep.session_spec import SessionSpec
@@ -263,7 +264,7 @@ def get_session(plan: Plan) -> SessionSpec | None:
 
 def tracks_steps(plan: Plan) -> bool:
     """Return whether the driver must observe the requests between services."""
-    has_step_faults = any(fault.name == "step" for fault in plan.nemesis)
+    has_step_faults = any(fault.name == STEP.name for fault in plan.nemesis)
     return has_step_faults or plan.get_section(SweepSection).record_steps
 
 
@@ -317,7 +318,7 @@ def find_python_properties(plan: Plan) -> dict[int, str]:
 
 
 def _has_http_faults(plan: Plan) -> bool:
-    return any(fault.name == "http" for fault in plan.nemesis)
+    return any(fault.name == HTTP.name for fault in plan.nemesis)
 
 
 def _has_stubs(system: System) -> bool:

@@ -49,9 +49,6 @@ MAINTENANCE = "maintenance"  # Its key is the name of the task.
 CLUSTER_OPERATIONS = frozenset({REMOVE_NODE, ADD_NODE, PREPARE_JOIN, TRANSFER, MAINTENANCE})
 
 KILL_POINT = "kill point"  # A send or a file change, at which the simulator prefers to kill.
-CORRUPT_FILE = "corrupt-file"  # The fault, and the nemesis operation that starts it.
-IO_ERROR = "io-error"  # The fault, and the nemesis operation that starts it.
-STALL = "stall"  # The fault, and its kind.
 
 
 DirectedLink = tuple[NodeId, NodeId]  # (source, target); either may be CLIENTS.

@@ -9,6 +9,7 @@ import sys
 import textwrap
 import tomllib
 from collections.abc import Iterable, Iterator
+from fnmatch import fnmatch
 from importlib.metadata import packages_distributions, requires
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from tests.support.code_usage import list_reported_codes
+from tests.support.fault_literals import find_fault_literals
 from tests.support.paths import (
     CORE_PACKAGES,
     PACKAGES,
@@ -146,13 +148,59 @@ def test_harness_has_at_most_five_top_level_modules() -> None:
     assert len(list((ROOT / "harness").glob("*.py"))) <= 5
 
 
-def test_every_harness_package_belongs_to_a_layer_or_lists_its_importers() -> None:
+def test_every_harness_and_nemesis_package_belongs_to_a_layer_or_lists_its_importers() -> None:
     config = tomllib.loads((ROOT / "pyproject.toml").read_text())
     contracts = config["tool"]["importlinter"]["contracts"]
     layers = [layer for contract in contracts for layer in contract.get("layers", ())]
-    listed = {name for layer in layers for name in layer.split(" | ")}
+    listed = {name for layer in layers for name in re.split(" [|:] ", layer)}
     listed |= {name for contract in contracts for name in contract.get("protected_modules", ())}
     assert import_graph().find_children("weaklink.harness") <= listed
+    assert import_graph().find_children("weaklink.nemesis") <= listed
+
+
+# The files that may spell out the names of faults. All others ask nemesis/catalog.py.
+FILES_THAT_NAME_FAULTS = (
+    "nemesis/*",
+    # Declarations
+    "apps/registrations.py",
+    "systems/*/tolerated_faults.py",
+    "systems/databases/guarantees/*",
+    # Scenarios
+    "harness/runner/plans/maelstrom_plan.py",
+    "harness/search/random_plans/*",
+    # Words that users type
+    "harness/base/synonyms.py",
+    "harness/shell/*",
+)
+
+
+@pytest.mark.slow
+def test_no_other_file_names_a_fault() -> None:
+    paths = [str(path.relative_to(ROOT)) for path in FILES]
+    found = [
+        f"{path}:{line}"
+        for path in paths
+        if not any(fnmatch(path, pattern) for pattern in FILES_THAT_NAME_FAULTS)
+        for line in find_fault_literals((ROOT / path).read_text())
+    ]
+    assert found == []
+
+
+@pytest.mark.parametrize(
+    ("source", "lines"),
+    [
+        ('STOPPING = {"kill", "pause"}', [1]),
+        ('COLORS = {"kill": RED, "partition": YELLOW}', [1]),
+        ('if fault.kind == "kill": ...', [1]),
+        ('event.f in ("shrink", GROW)', [1]),
+        ('needs_fuse(name="slow-disk")', [1]),
+        ('data.decode(errors="replace")', []),
+        ('op.f in ("transfer", "read")', []),
+        ("fault.type is KILL", []),
+    ],
+)
+def test_fault_name_is_detected(source: str, lines: list[int]) -> None:
+    assert find_fault_literals(source) == lines
 
 
 def test_no_import_cycles_between_modules() -> None:

@@ -12,6 +12,7 @@ from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import CONNECTIONS, Action, DirectedLink, HealLinks
 from weaklink.nemesis.faults.links import LinkResolver, SelectedLinks
 from weaklink.nemesis.faults.network import LinkFaultOptions, LinkNemesis
@@ -30,7 +31,7 @@ _DELAYS = (StepEffect.DELAY_REPLY, StepEffect.HOLD)
 class HttpNemesis(LinkNemesis):
     """Applies `action` to the HTTP requests on the selected links."""
 
-    kind = "http"
+    kind = catalog.HTTP.kind
     required_actions: frozenset[type] = frozenset({DisruptRequests, HealLinks})
     disturbs = frozenset({CONNECTIONS})
 
@@ -143,4 +144,4 @@ def build_request_action(options: HttpFaultOptions) -> DisruptRequests:
 def http_fault(options: HttpFaultOptions) -> FaultDefinition:
     """Define the `http` fault, which fails or delays individual HTTP requests."""
     nemesis = HttpNemesis(options.create_resolver(), build_request_action(options))
-    return FaultDefinition(nemesis, "start-http", "stop-http")
+    return FaultDefinition(nemesis, catalog.HTTP)

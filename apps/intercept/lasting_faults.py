@@ -13,11 +13,12 @@ from msgspec.structs import asdict
 from weaklink.apps.intercept.steps import StepEffect
 from weaklink.apps.plan_sections import get_session
 from weaklink.harness.plan.schema import Plan
+from weaklink.nemesis.catalog import STEP
 
 
 def _list_step_faults(plan: Plan) -> list[Mapping[str, Any]]:
     swept = session.faults if (session := get_session(plan)) else []
-    planned = [fault.options for fault in plan.nemesis if fault.name == "step"]
+    planned = [fault.options for fault in plan.nemesis if fault.name == STEP.name]
     return [*planned, *map(asdict, swept)]
 
 
@@ -33,7 +34,7 @@ def awaits_late_recovery(plan: Plan) -> bool:
 
     A simulation can afford that after any fault at a step, which may have left a lock to expire.
     """
-    has_step_faults = any(fault.name == "step" for fault in plan.nemesis)
+    has_step_faults = any(fault.name == STEP.name for fault in plan.nemesis)
     return has_step_faults if plan.driver.is_simulated else has_lasting_faults(plan)
 
 

@@ -25,6 +25,7 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     CLIENTS,
     Action,
@@ -69,7 +70,7 @@ class StepNemesis:
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the actions that start the fault at the node in `op`, or that end it."""
-        if op.f == "start-step":
+        if op.f == catalog.STEP.start_op:
             return self.plan_start(op.value["targets"])
         return self.plan_stop(view)
 
@@ -91,13 +92,20 @@ class StepNemesis:
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report the step that was reached, or the end of the fault."""
         targets = [self._node] if self._node else []
-        if op.f == "start-step":
+        if op.f == catalog.STEP.start_op:
             description = op.value["trigger"].removeprefix(f"{self._node} ")
             return fault_report.complete_start(
-                op, "step", results[:1], targets=targets, description=description, skip_reason=""
+                op,
+                catalog.STEP.kind,
+                results[:1],
+                targets=targets,
+                description=description,
+                skip_reason="",
             )
         self._node = None
-        return fault_report.complete_stop(op, "step", results if targets else (), targets=targets)
+        return fault_report.complete_stop(
+            op, catalog.STEP.kind, results if targets else (), targets=targets
+        )
 
 
 class StepOptions(FaultOptions, kw_only=True):
@@ -205,4 +213,4 @@ class _StepFaultDefinition(FaultDefinition, frozen=True):
 
 def step_fault(options: StepOptions) -> FaultDefinition:
     """Define the `step` fault, which hits one occurrence of one request."""
-    return _StepFaultDefinition(StepNemesis(options.to_fault()), "start-step", "stop-step")
+    return _StepFaultDefinition(StepNemesis(options.to_fault()), catalog.STEP)

@@ -14,6 +14,7 @@ from weaklink.apps.sweep.effects.checker import EffectChecker
 from weaklink.apps.sweep.scenario.session import add_session
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
+from weaklink.nemesis.catalog import STEP
 
 
 class SessionCheckerBuilder(ApplicationCheckerBuilder):
@@ -25,7 +26,7 @@ class SessionCheckerBuilder(ApplicationCheckerBuilder):
         assert session is not None
 
         checkers = self._build_data_checkers() if session.applies_checks else {}
-        checkers["faults-applied"] = StepFaultsAppliedChecker(["step"], required=False)
+        checkers["faults-applied"] = StepFaultsAppliedChecker([STEP.kind], required=False)
         if session.applies_checks:
             names = [name for name in plan.checkers if name != "availability"]
             self._add_named_checkers(checkers, names if has_command(plan) else ["stats", *names])

@@ -40,6 +40,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.performance import PerformanceLimit, RunPhase
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.catalog import KILL, STEP
 from weaklink.systems.databases.database import BuiltInDatabase
 from weaklink.systems.databases.database_options import RedisOptions
 
@@ -124,7 +125,7 @@ class PlacedFault(Struct, frozen=True):
             options["only_repeatable"] = True
         options["occurrence"] = self.fault.occurrence
         options["duration"] = serialize_duration(self.duration)
-        return ComponentSpec("step", options)
+        return ComponentSpec(STEP.name, options)
 
 
 class SweepStatus(StrEnum):
@@ -218,7 +219,7 @@ def _explain_spared(service: ExternalSystem) -> str:
         options = service.options
         if not isinstance(options, RedisOptions) or options.syncs_each_write:
             return ""
-    return service.capabilities.excluded_faults.get("kill", "").removesuffix(".")
+    return service.capabilities.excluded_faults.get(KILL.name, "").removesuffix(".")
 
 
 def make_recording_plan(

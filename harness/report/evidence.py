@@ -31,8 +31,14 @@ from weaklink.harness.report.coverage_table import (
 from weaklink.harness.store.run_evidence import Coverage, FaultCount, RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome
 from weaklink.harness.store.signature import normalize_message
-from weaklink.nemesis.actions import MAINTENANCE
-from weaklink.nemesis.catalog import PACKET, PARTITION, AdminRequest, FaultScope, get_fault_type
+from weaklink.nemesis.catalog import (
+    MAINTENANCE,
+    PACKET,
+    PARTITION,
+    AdminRequest,
+    FaultScope,
+    get_fault_type,
+)
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     NemesisEvent,
@@ -108,7 +114,7 @@ def find_tasks_by_package(plan: Plan) -> dict[str, str]:
     return {
         package: spec.options["task"]
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
-        if spec.name == MAINTENANCE
+        if spec.name == MAINTENANCE.name
     }
 
 
@@ -125,7 +131,7 @@ def _describe_failed_attempts(plan: Plan, history: History) -> dict[str, str]:
     attempts: dict[str, list[NemesisEvent]] = {}
     for event in nemesis_events(history):
         if event.is_start and event.type.request is not AdminRequest.NONE:
-            name = MAINTENANCE if get_task(event) else event.package or event.name
+            name = MAINTENANCE.name if get_task(event) else event.package or event.name
             attempts.setdefault(name, []).append(event)
     warnings = {}
     for name, events in attempts.items():

@@ -20,7 +20,7 @@ from weaklink.harness.search.guarantee_plans import BasePlans, find_guarantees, 
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.harness.search.random_plans.features import get_features
 from weaklink.harness.search.search_space import list_searched_faults
-from weaklink.nemesis.actions import IO_ERROR
+from weaklink.nemesis.catalog import IO_ERROR
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 
@@ -91,9 +91,9 @@ def exclude_unavailable_faults(plan: Plan) -> Plan:
     if not isinstance(resolved.system, ExternalSystem):
         return plan
     if plan.driver.is_simulated:
-        if IO_ERROR not in resolved.system.capabilities.tolerated_faults:
+        if IO_ERROR.name not in resolved.system.capabilities.tolerated_faults:
             return plan
-        excluded = {**plan.fuzz.excluded_faults, IO_ERROR: "A simulation cannot inject them."}
+        excluded = {**plan.fuzz.excluded_faults, IO_ERROR.name: "A simulation cannot inject them."}
         return replace(plan, fuzz=replace(plan.fuzz, excluded_faults=excluded))
     excluded = dict(plan.fuzz.excluded_faults)
     for name in list_searched_faults(resolved):

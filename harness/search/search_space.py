@@ -35,8 +35,14 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     find_tolerated_faults,
     list_maintenance_tasks,
 )
-from weaklink.nemesis.actions import MAINTENANCE, STALL
-from weaklink.nemesis.catalog import LOSE_UNSYNCED, PACKET, PROGRAM_FAULTS, get_declared_name
+from weaklink.nemesis.catalog import (
+    LOSE_UNSYNCED,
+    MAINTENANCE,
+    PACKET,
+    PROGRAM_FAULTS,
+    STALL,
+    get_declared_name,
+)
 
 # The options without which a fault is invalid for any system.
 _REQUIRED_OPTIONS = {PACKET.name: {"loss": 0.1}}
@@ -190,7 +196,7 @@ def list_searched_faults(base: ResolvedPlan) -> list[str]:
             if name not in names and _is_supported(variant, name):
                 names.append(name)
     if may_generate_stalls(base):
-        names.append(STALL)
+        names.append(STALL.name)
     return names
 
 
@@ -261,7 +267,7 @@ def _list_searched_tasks(base: ResolvedPlan) -> list[str]:
     for variant in _vary_cluster_size(base):
         if variant.errors:
             continue
-        if MAINTENANCE in find_tolerated_faults(variant.system, base.plan.nemesis):
+        if MAINTENANCE.name in find_tolerated_faults(variant.system, base.plan.nemesis):
             for node in all_node_ids(variant.system):
                 tasks += list_maintenance_tasks(variant.system, node)
     return [task for task in tasks if task not in base.plan.fuzz.excluded_features]

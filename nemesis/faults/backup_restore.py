@@ -9,6 +9,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Duration
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     Action,
     ActionResult,
@@ -21,12 +22,7 @@ from weaklink.nemesis.actions import (
 )
 from weaklink.nemesis.faults import fault_report, target
 from weaklink.nemesis.faults.membership import ActionGenerator
-from weaklink.nemesis.faults.options import (
-    FaultConflicts,
-    FaultDefinition,
-    FaultNeeds,
-    TargetedOptions,
-)
+from weaklink.nemesis.faults.options import FaultConflicts, FaultDefinition, TargetedOptions
 
 
 class BackupRestoreNemesis:
@@ -117,8 +113,6 @@ def restore_fault(options: RestoreOptions) -> FaultDefinition:
     conflicts = FaultConflicts(exclusive_ops=("restore",))
     return FaultDefinition(
         BackupRestoreNemesis(options.grace_period),
-        "backup",
-        "restore",
+        catalog.RESTORE,
         conflicts=conflicts,
-        needs=FaultNeeds(rolls_back_writes=True),
     )

@@ -15,6 +15,7 @@ from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Period, SignedDuration
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     CLOCK_SKEWED,
     Action,
@@ -132,8 +133,7 @@ def bump_clock_fault(options: BumpClockOptions) -> FaultDefinition:
     """Define the `bump-clock` fault, which makes wall clocks jump once."""
     return FaultDefinition(
         ClockNemesis(ClockJump(options.delta or None, options.jitter or 0)),
-        "bump-clock",
-        "reset-clock",
+        catalog.BUMP_CLOCK,
     )
 
 
@@ -152,5 +152,5 @@ class StrobeClockOptions(TargetedOptions):
 def strobe_clock_fault(options: StrobeClockOptions) -> FaultDefinition:
     """Define the `strobe-clock` fault, which makes wall clocks jump back and forth."""
     return FaultDefinition(
-        ClockNemesis(ClockStrobe(options.delta, options.period)), "strobe-clock", "reset-clock"
+        ClockNemesis(ClockStrobe(options.delta, options.period)), catalog.STROBE_CLOCK
     )

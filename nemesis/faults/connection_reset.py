@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import CONNECTIONS, Action, DirectedLink, HealLinks, ResetConnections
 from weaklink.nemesis.faults.network import LinkFaultOptions, LinkNemesis
 from weaklink.nemesis.faults.options import FaultDefinition
@@ -26,4 +27,4 @@ class ResetOptions(LinkFaultOptions):
 def reset_fault(options: ResetOptions) -> FaultDefinition:
     """Define the `reset` fault."""
     nemesis = ResetNemesis(options.create_resolver())
-    return FaultDefinition(nemesis, "start-reset", "stop-reset", default_duration=SECOND)
+    return FaultDefinition(nemesis, catalog.RESET, default_duration=SECOND)

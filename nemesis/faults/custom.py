@@ -19,6 +19,7 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     CUT,
     DISK_FULL,
@@ -42,7 +43,6 @@ from weaklink.nemesis.actions import (
     StartNode,
     StrobeClock,
 )
-from weaklink.nemesis.catalog import CUSTOM
 from weaklink.nemesis.faults import fault_report
 from weaklink.nemesis.faults.options import FaultDefinition
 from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, ScheduleOptions
@@ -52,8 +52,6 @@ from weaklink.nemesis.validation.targets import ANY_NODES, TargetScope
 
 FaultFunction = Callable[[Op, ClusterView, Random], Iterable[Action]]
 
-START_FAULT = "start-fault"
-STOP_FAULT = "stop-fault"
 # Each takes a node. Other actions, such as WipeNode and RunAdminOp, cannot be undone.
 INVERSE_ACTIONS: dict[type, Callable[[str], Action]] = {
     KillNode: StartNode,
@@ -90,7 +88,7 @@ class CustomNemesis:
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the actions of the fault function or, for a stop op, their inverses."""
-        if op.f == STOP_FAULT:
+        if op.f == catalog.CUSTOM.stop_op:
             return list(self._undo_actions)
         return list(self._fault_fn(op, view, rng))
 
@@ -98,15 +96,15 @@ class CustomNemesis:
         """Report the nodes that were affected or healed, and update the undo actions."""
         applied = fault_report.list_applied(actions, results)
         nodes = tuple(dict.fromkeys(node for action in applied for node in _affected_nodes(action)))
-        if op.f == STOP_FAULT:
+        if op.f == catalog.CUSTOM.stop_op:
             self._undo_actions = [action for action in self._undo_actions if action not in applied]
-            return fault_report.complete_stop(op, CUSTOM.kind, results, targets=nodes)
+            return fault_report.complete_stop(op, catalog.CUSTOM.kind, results, targets=nodes)
         self._undo_actions = [*_invert_actions(reversed(applied)), *self._undo_actions]
         description = " ".join((self._name, *nodes))
         skip_reason = "the fault function returned no actions"
         return fault_report.complete_start(
             op,
-            CUSTOM.kind,
+            catalog.CUSTOM.kind,
             results,
             targets=nodes,
             description=description,
@@ -151,7 +149,7 @@ def define_composite_fault(
     if ShapeLinks in actions:
         disturbs |= LINK_EFFECTS - {CUT}
     return FaultDefinition(
-        CustomNemesis(fault_fn, name, actions, disturbs), START_FAULT, STOP_FAULT
+        CustomNemesis(fault_fn, name, actions, disturbs), catalog.get_fault_type(name)
     )
 
 
@@ -194,7 +192,7 @@ def build_custom_package(
         name,
         getattr(fault_fn, "needs", frozenset()),
     )
-    fault = FaultDefinition(nemesis, START_FAULT, STOP_FAULT)
+    fault = FaultDefinition(nemesis, catalog.CUSTOM)
     return schedule_fault(fault, schedule, [NodeSetTarget(())], rng, interval, name, scope)
 
 

@@ -18,11 +18,11 @@ from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.options import Count, OptionError, Period
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     DISK_FAILING,
     DISK_FULL,
     DISK_SLOW,
-    IO_ERROR,
     Action,
     ActionPlan,
     ActionResult,
@@ -275,7 +275,7 @@ class SlowDiskOptions(TargetedOptions):
 
 def slow_disk_fault(options: SlowDiskOptions) -> FaultDefinition:
     """Define the `slow-disk` fault, which delays every sync to disk."""
-    return FaultDefinition(make_slow_disk_nemesis(options.delay), "slow-disk", HEAL_DISK)
+    return FaultDefinition(make_slow_disk_nemesis(options.delay), catalog.SLOW_DISK)
 
 
 class FillDiskOptions(TargetedOptions):
@@ -284,7 +284,7 @@ class FillDiskOptions(TargetedOptions):
 
 def fill_disk_fault(options: FillDiskOptions) -> FaultDefinition:
     """Define the `fill-disk` fault, which makes writes fail for lack of space."""
-    return FaultDefinition(make_fill_disk_nemesis(), "fill-disk", HEAL_DISK)
+    return FaultDefinition(make_fill_disk_nemesis(), catalog.FILL_DISK)
 
 
 class IoErrorOptions(TargetedOptions):
@@ -317,12 +317,12 @@ def check_data_glob(files: str) -> Iterator[OptionError]:
 def io_error_fault(options: IoErrorOptions) -> FaultDefinition:
     """Define the `io-error` fault, which makes the writes or syncs of some files fail."""
     nemesis = DiskNemesis(
-        IO_ERROR,
+        catalog.IO_ERROR.name,
         DISK_FAILING,
         lambda node: FailDiskCalls(node, options.call, options.files, options.count),
         f"{options.call}s of {options.files} fail",
     )
-    return FaultDefinition(nemesis, IO_ERROR, HEAL_DISK)
+    return FaultDefinition(nemesis, catalog.IO_ERROR)
 
 
 class LoseUnsyncedOptions(TargetedOptions):
@@ -331,7 +331,7 @@ class LoseUnsyncedOptions(TargetedOptions):
 
 def lose_unsynced_fault(options: LoseUnsyncedOptions) -> FaultDefinition:
     """Define the `lose-unsynced` fault, which kills nodes and drops their unsynced writes."""
-    return FaultDefinition(make_lose_unsynced_nemesis(), "lose-unsynced", HEAL_DISK)
+    return FaultDefinition(make_lose_unsynced_nemesis(), catalog.LOSE_UNSYNCED)
 
 
 class TornWriteOptions(TargetedOptions):
@@ -340,7 +340,7 @@ class TornWriteOptions(TargetedOptions):
 
 def torn_write_fault(options: TornWriteOptions) -> FaultDefinition:
     """Define the `torn-write` fault, which kills nodes in the middle of a write."""
-    return FaultDefinition(make_torn_write_nemesis(), "torn-write", HEAL_DISK)
+    return FaultDefinition(make_torn_write_nemesis(), catalog.TORN_WRITE)
 
 
 class CorruptOptions(TargetedOptions):
@@ -360,4 +360,4 @@ def corrupt_fault(options: CorruptOptions) -> FaultDefinition:
     """Define the `corrupt` fault, which kills nodes and corrupts a stored record."""
     nemesis = CorruptionNemesis(reconfigure=not options.silent_wipe, last_record=options.last)
     conflicts = declare_membership_changes(nemesis, HEAL_DISK)
-    return FaultDefinition(nemesis, "corrupt", HEAL_DISK, conflicts=conflicts)
+    return FaultDefinition(nemesis, catalog.CORRUPT, conflicts=conflicts)

@@ -12,6 +12,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import OsString, PositiveDuration
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     Action,
     ActionResult,
@@ -94,8 +95,7 @@ def exec_fault(options: ExecOptions) -> FaultDefinition:
     # The fault needs no duration, because it lasts until the command exits.
     return FaultDefinition(
         nemesis,
-        "exec",
-        "await-exec",
+        catalog.EXEC,
         default_duration=0,
         cycle=nemesis.fault_cycle,
         needs=FaultNeeds(programs=(str(options.command[0]),)),

@@ -17,8 +17,8 @@ from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
-    CORRUPT_FILE,
     Action,
     ActionPlan,
     ActionResult,
@@ -143,9 +143,8 @@ def corrupt_file_fault(options: CorruptFileOptions) -> FaultDefinition:
     """Define the `corrupt-file` fault, which flips bits in a file or truncates it."""
     return FaultDefinition(
         FileCorruptionNemesis(options),
-        CORRUPT_FILE,
-        HEAL_DISK,
-        needs=FaultNeeds(damages_files=True, allows_outage=options.allow_outage),
+        catalog.CORRUPT_FILE,
+        needs=FaultNeeds(allows_outage=options.allow_outage),
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from random import Random
 
 from weaklink.harness.history.op import NEMESIS, Op, invoke
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import TRANSFER, Action, ActionResult, ClusterView, RunAdminOp
 from weaklink.nemesis.faults import fault_report, target
 from weaklink.nemesis.faults.options import FaultConflicts, FaultDefinition, TargetedOptions
@@ -62,8 +63,7 @@ def transfer_fault(options: TransferOptions) -> FaultDefinition:
     """Define the `transfer` fault, which makes another member the leader."""
     return FaultDefinition(
         LeadershipTransferNemesis(),
-        "start-transfer",
-        "stop-transfer",
+        catalog.TRANSFER,
         default_duration=0,
         conflicts=FaultConflicts("leader", ("start-transfer", "stop-transfer")),
     )

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from random import Random
 
 from weaklink.harness.history.op import NEMESIS, Op, invoke
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import MAINTENANCE, Action, ActionResult, ClusterView, RunAdminOp
 from weaklink.nemesis.faults import fault_report, target
 from weaklink.nemesis.faults.options import FaultDefinition, TargetedOptions
@@ -63,4 +64,4 @@ class MaintenanceOptions(TargetedOptions):
 def maintenance_fault(options: MaintenanceOptions) -> FaultDefinition:
     """Define the `maintenance` fault, which runs a named task on its targets."""
     nemesis = MaintenanceNemesis(options.task)
-    return FaultDefinition(nemesis, START, "stop-maintenance", default_duration=0)
+    return FaultDefinition(nemesis, catalog.MAINTENANCE, default_duration=0)

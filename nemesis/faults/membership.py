@@ -10,6 +10,7 @@ from msgspec import Meta
 
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     ADD_NODE,
     REMOVE_NODE,
@@ -411,7 +412,7 @@ def kill_fault(options: KillOptions) -> FaultDefinition:
     )
     # The kill happens on time. Only healing waits, because it replaces the wiped members.
     conflicts = declare_membership_changes(nemesis, "start")
-    return FaultDefinition(nemesis, "kill", "start", conflicts=conflicts)
+    return FaultDefinition(nemesis, catalog.KILL, conflicts=conflicts)
 
 
 class MembershipOptions(TargetedOptions):
@@ -428,7 +429,7 @@ def membership_fault(options: MembershipOptions) -> FaultDefinition:
     """Define the `membership` fault, which removes cluster members and adds them back."""
     nemesis = MembershipNemesis(min_members=options.min_members)
     conflicts = declare_membership_changes(nemesis, "shrink", "grow")
-    return FaultDefinition(nemesis, "shrink", "grow", conflicts=conflicts)
+    return FaultDefinition(nemesis, catalog.MEMBERSHIP, conflicts=conflicts)
 
 
 class MoveShardsOptions(FaultOptions):
@@ -447,4 +448,4 @@ def move_shards_fault(options: MoveShardsOptions) -> FaultDefinition:
     """Define the `move-shards` fault, which moves ranges of keys between shards."""
     nemesis = ShardMoveNemesis(shards=options.shards, min_slots=options.slots)
     conflicts = FaultConflicts("shards", ("start-move", "stop-move"))
-    return FaultDefinition(nemesis, "start-move", "stop-move", conflicts=conflicts)
+    return FaultDefinition(nemesis, catalog.MOVE_SHARDS, conflicts=conflicts)

@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Probability
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     CLIENTS,
     CUT,
@@ -206,7 +207,7 @@ class PartitionOptions(LinkFaultOptions):
 def partition_fault(options: PartitionOptions) -> FaultDefinition:
     """Define the `partition` fault, which cuts network links."""
     nemesis = PartitionNemesis(options.create_resolver())
-    return FaultDefinition(nemesis, "start-partition", "stop-partition")
+    return FaultDefinition(nemesis, catalog.PARTITION)
 
 
 class PacketOptions(LinkFaultOptions):
@@ -266,4 +267,4 @@ class PacketOptions(LinkFaultOptions):
 def packet_fault(options: PacketOptions) -> FaultDefinition:
     """Define the `packet` fault, which delays, drops, duplicates or reorders messages."""
     nemesis = PacketNemesis(options.create_resolver(), options.link_shape())
-    return FaultDefinition(nemesis, "start-packet", "stop-packet")
+    return FaultDefinition(nemesis, catalog.PACKET)

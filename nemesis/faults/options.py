@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct, UnsetType
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.actions import Nemesis
+from weaklink.nemesis.catalog import FaultType
 from weaklink.nemesis.runtime.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 
 _Alternative = str | list[str] | dict[Literal["together"], list[str]]
@@ -38,15 +39,11 @@ class FaultNeeds(Struct, frozen=True):
     Attributes:
         programs: The programs that the fault runs on the controller's machine.
         new_options: The options with which it restarts its targets, if it changes any.
-        rolls_back_writes: Whether it discards acknowledged writes on purpose.
-        damages_files: Whether it changes the files of a program.
         allows_outage: Whether a correct system may stop serving for good.
     """
 
     programs: tuple[str, ...] = ()
     new_options: Mapping[str, Any] | None = None
-    rolls_back_writes: bool = False
-    damages_files: bool = False
     allows_outage: bool = False
 
 
@@ -55,8 +52,7 @@ class FaultDefinition(Struct, frozen=True):
 
     Attributes:
         nemesis: Translates the fault's operations into actions.
-        start_f: The name of the operation that starts the fault.
-        stop_f: The name of the operation that heals it.
+        type: The fault's entry in the catalog, which names the operations that start and heal it.
         default_duration: How long an injection lasts if the plan does not say, in nanoseconds. It
             also limits a random duration. With None, a fault at a fixed time lasts until the end.
         cycle: Returns the steps of one injection, given its start op, duration and stop op. With
@@ -66,8 +62,7 @@ class FaultDefinition(Struct, frozen=True):
     """
 
     nemesis: Nemesis
-    start_f: str
-    stop_f: str
+    type: FaultType
     default_duration: Nanos | None = None
     cycle: Callable[[Op, Nanos, Op], Iterable[Any]] | None = None
     conflicts: FaultConflicts = FaultConflicts()

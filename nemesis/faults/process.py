@@ -12,6 +12,7 @@ from random import Random
 
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import Action, ClusterView, KillNode, PauseNode, ResumeNode, StartNode
 from weaklink.nemesis.faults import target
 from weaklink.nemesis.faults.base import NodeFaultNemesis
@@ -74,4 +75,4 @@ class PauseOptions(TargetedOptions):
 
 def pause_fault(options: PauseOptions) -> FaultDefinition:
     """Define the `pause` fault, which suspends nodes with SIGSTOP."""
-    return FaultDefinition(make_pause_nemesis(), "pause", "resume")
+    return FaultDefinition(make_pause_nemesis(), catalog.PAUSE)

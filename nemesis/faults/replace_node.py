@@ -7,6 +7,7 @@ from random import Random
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     PREPARE_JOIN,
     Action,
@@ -101,8 +102,7 @@ def replace_fault(options: ReplaceOptions) -> FaultDefinition:
     nemesis = RollingNemesis(ReplaceNemesis(options.grace_period), "replace", options.node_interval)
     return FaultDefinition(
         nemesis,
-        "replace",
-        "replaced",
+        catalog.REPLACE,
         default_duration=DEFAULT_DOWNTIME,
         cycle=nemesis.fault_cycle,
         conflicts=declare_membership_changes(nemesis, "replaced"),

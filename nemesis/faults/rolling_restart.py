@@ -17,6 +17,7 @@ from weaklink.harness.base.options import Duration
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op
+from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     Action,
     ActionPlan,
@@ -342,8 +343,7 @@ def restart_fault(options: RestartOptions) -> FaultDefinition:
     )
     return FaultDefinition(
         nemesis,
-        "restart",
-        "restarted",
+        catalog.RESTART,
         default_duration=DEFAULT_DOWNTIME,
         cycle=nemesis.fault_cycle,
     )
@@ -368,8 +368,7 @@ def upgrade_fault(options: UpgradeOptions) -> FaultDefinition:
     nemesis = RollingNemesis(inner, "upgrade", options.node_interval, inner)
     return FaultDefinition(
         nemesis,
-        "upgrade",
-        "roll-back",
+        catalog.UPGRADE,
         default_duration=FOREVER,
         cycle=nemesis.fault_cycle,
         needs=FaultNeeds(new_options=options.to),

@@ -11,20 +11,11 @@ from msgspec import Meta
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.options import PositiveDuration
 from weaklink.harness.history.op import Op
-from weaklink.nemesis.actions import (
-    STALL,
-    THREADS_STALLING,
-    Action,
-    ClusterView,
-    StallThreads,
-    StopStalls,
-)
+from weaklink.nemesis import catalog
+from weaklink.nemesis.actions import THREADS_STALLING, Action, ClusterView, StallThreads, StopStalls
 from weaklink.nemesis.faults import target
 from weaklink.nemesis.faults.base import NodeFaultNemesis
 from weaklink.nemesis.faults.options import FaultDefinition, TargetedOptions
-
-START_STALLS = "start-stall"
-STOP_STALLS = "stop-stall"
 
 
 class StallOptions(TargetedOptions):
@@ -47,13 +38,18 @@ class StallNemesis(NodeFaultNemesis):
 
     def __init__(self, one_in: int, max_length: Nanos) -> None:
         description = f"1 in {one_in}, up to {format_duration(max_length)}"
-        super().__init__(STALL, START_STALLS, frozenset({StallThreads, StopStalls}), description)
+        super().__init__(
+            catalog.STALL.kind,
+            catalog.STALL.start_op,
+            frozenset({StallThreads, StopStalls}),
+            description,
+        )
         self._one_in = one_in
         self._max_length = max_length
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Start the stalls of the targets, or end all that this fault has started."""
-        if op.f != START_STALLS:
+        if op.f != catalog.STALL.start_op:
             return [StopStalls(node) for node in self._affected]
         stalling = {node for node, fault in view.node_faults if fault == THREADS_STALLING}
         nodes, self.skip_reason = target.select_nodes(
@@ -65,4 +61,4 @@ class StallNemesis(NodeFaultNemesis):
 def stall_fault(options: StallOptions) -> FaultDefinition:
     """Define the `stall` fault."""
     nemesis = StallNemesis(options.one_in, options.max_length)
-    return FaultDefinition(nemesis, START_STALLS, STOP_STALLS)
+    return FaultDefinition(nemesis, catalog.STALL)

@@ -44,7 +44,7 @@ class FaultInjections:
     def __init__(
         self, fault: FaultDefinition, name: str, targets: Sequence[Target], rng: Random
     ) -> None:
-        self.stop_op = _make_nemesis_op(fault.stop_f, {"package": name})
+        self.stop_op = _make_nemesis_op(fault.type.stop_op, {"package": name})
         self._name = name
         self._targets = cycle_targets(targets, rng)
         self._fault = fault
@@ -142,7 +142,7 @@ class FaultInjections:
 
     def _make_start_op(self, target: Target, **details: Any) -> Op:
         request = {"package": self._name, "targets": target.encode(), **details}
-        return _make_nemesis_op(self._fault.start_f, request)
+        return _make_nemesis_op(self._fault.type.start_op, request)
 
     def _make_triggered_op(self, target: Target, event: Op) -> Op:
         """Return a start op that records `event`, and has its node in place of `trigger-node`."""

@@ -193,7 +193,7 @@ def schedule_fault(
         conflicts=fault.conflicts,
         needs=fault.needs,
         trigger_filters=trigger_filters,
-        label=FaultLabel(schedule.label, fault.stop_f) if schedule.label else None,
+        label=FaultLabel(schedule.label, fault.type.stop_op) if schedule.label else None,
         targets=targets,
         missed_event=_describe_missed_event(schedule),
         episode_part=episode_part,

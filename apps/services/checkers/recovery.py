@@ -33,6 +33,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_access_denied
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
+from weaklink.nemesis.catalog import UPGRADE
 from weaklink.nemesis.recorded.intervals import find_disturbed_periods, nemesis_events
 
 FULL_SAMPLE = 60  # This sample misses an error rate of 10% in one of 500 runs.
@@ -205,14 +206,14 @@ def _find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:
     events = [
         event
         for event in nemesis_events(history)
-        if event.f in ("upgrade", "roll-back") and event.state != "skipped"
+        if event.f in (UPGRADE.start_op, UPGRADE.stop_op) and event.state != "skipped"
     ]
     ends = [
         second.invoked_at
         for first, second in pairwise(events)
-        if (first.f, second.f) == ("upgrade", "roll-back")
+        if (first.f, second.f) == (UPGRADE.start_op, UPGRADE.stop_op)
     ]
-    if events and events[-1].f == "upgrade":
+    if events and events[-1].f == UPGRADE.start_op:
         ends.append(sys.maxsize)
     disturbed = find_disturbed_periods(history) if ends else []
     periods = [

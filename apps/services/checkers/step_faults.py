@@ -13,6 +13,7 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.history import History
+from weaklink.nemesis.catalog import STEP
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 
@@ -21,14 +22,14 @@ class StepFaultsAppliedChecker(FaultsAppliedChecker):
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         result = super().check(history, budget)
-        if result.verdict != Verdict.VALID or "step" not in self._expected_kinds:
+        if result.verdict != Verdict.VALID or STEP.kind not in self._expected_kinds:
             return result
         kept = find_open_broken_connections(history.ops)
         return replace(result, gaps=tuple(map(_make_connection_gap, kept)))
 
     def _check_overlap(self, history: History, faults: Sequence[FaultInterval]) -> Finding | None:
         # A step fault interrupted a request, which may belong to a job that outlasts its client.
-        if any(fault.kind == "step" for fault in faults):
+        if any(fault.type is STEP for fault in faults):
             return None
         return super()._check_overlap(history, faults)
 

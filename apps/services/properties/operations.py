@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, ProcessId
+from weaklink.nemesis.catalog import RESTORE
 
 Fields = Mapping[str, Any]
 
@@ -41,7 +42,7 @@ class OperationLog:
 
     def add(self, op: Op) -> None:
         """Record an invocation or a completion, and apply the restore of a backup."""
-        if op.process == NEMESIS and op.f in ("backup", "restore"):
+        if op.process == NEMESIS and op.f in (RESTORE.start_op, RESTORE.stop_op):
             self._follow_backup(op)
         if not op.is_client:
             return
@@ -56,7 +57,7 @@ class OperationLog:
     def _follow_backup(self, op: Op) -> None:
         """Make the operations indeterminate that a restore may undo."""
         state = op.value.get("state") if isinstance(op.value, dict) else None
-        if op.f == "backup":
+        if op.f == RESTORE.start_op:
             if state != "installed":
                 self._backup_start = None if state else op.time
         elif self._backup_start is not None:

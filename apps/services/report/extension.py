@@ -24,6 +24,7 @@ from weaklink.harness.report.warnings import RenderErrorLog
 from weaklink.harness.store.node_logs import read_all_logs
 from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE
 from weaklink.harness.store.run_result import CheckOutcome, ResultSection, primary_failures
+from weaklink.nemesis.catalog import STEP
 
 TEMPLATES_DIR = Path(__file__).with_name("templates")
 
@@ -73,7 +74,7 @@ def _find_sequence(run: ReportedRun, check: str) -> ItemSequence | None:
         entries = [entry for entry in properties if entry.get("name") == check]
         sequence = follow_affected_item(result, run.history, read_all_logs(run.directory), entries)
         return sequence or follow_step_fault(result, run.history)
-    if any(fault.name == "step" for fault in run.plan.nemesis):
+    if any(fault.name == STEP.name for fault in run.plan.nemesis):
         return follow_step_fault(result, run.history)
     return None
 

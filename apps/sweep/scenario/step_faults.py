@@ -13,6 +13,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.nemesis.actions import Action, ActionResult
+from weaklink.nemesis.catalog import STEP
 
 
 class ArmedStepFault:
@@ -73,17 +74,17 @@ class ArmedStepFault:
 
     async def _run(self, node: NodeId) -> None:
         details = {"targets": node, "trigger": self._nemesis.step_fault.describe()}
-        await self._perform("start-step", self._nemesis.plan_start(node), details)
+        await self._perform(STEP.start_op, self._nemesis.plan_start(node), details)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._duration_s):
                 await self._is_ending.wait()
         await self._heal()
 
     async def _heal(self) -> None:
-        await self._perform("stop-step", self._nemesis.plan_stop(self._cluster.view()), {})
+        await self._perform(STEP.stop_op, self._nemesis.plan_stop(self._cluster.view()), {})
 
     async def _perform(self, f: str, actions: Sequence[Action], details: dict[str, str]) -> None:
-        op = Op(-1, -1, NEMESIS, INFO, f, {"package": "step", **details})
+        op = Op(-1, -1, NEMESIS, INFO, f, {"package": STEP.name, **details})
         self._record(op)
         results = []
         for action in actions:

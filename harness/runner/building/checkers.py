@@ -23,7 +23,8 @@ from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
 from weaklink.harness.store.run_result import EVIDENCE_CHECK
-from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, get_fault_type
+from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, DataEffect, get_fault_type
+from weaklink.nemesis.validation.kinds import has_data_effect
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 # The options with which a plan chooses the nodes of a fault.
@@ -81,7 +82,7 @@ class CheckerBuilder:
         if not workload.checkers:
             return {EVIDENCE_CHECK: self._build_evidence_checker()}
 
-        rolls_back_writes = any(fault.needs.rolls_back_writes for fault in built.faults)
+        rolls_back_writes = has_data_effect(self._plan, DataEffect.ROLLS_BACK)
         reads_at_end = workload.final_generator is not None and not workload.supports_op_list
         checkers: dict[str, Checker] = {}
         for name, checker in workload.checkers.items():
@@ -132,7 +133,7 @@ class CheckerBuilder:
         checkers: dict[str, Checker] = {}
         if self._reports_state:
             checkers["convergence"] = ConvergenceChecker(self._built.nodes)
-        if any(fault.needs.damages_files for fault in self._built.faults):
+        if has_data_effect(self._plan, DataEffect.DAMAGES):
             from weaklink.checker.run.corruption import CorruptionChecker
 
             reads = self._built.read_names

@@ -37,8 +37,8 @@ from weaklink.harness.runner.building.system_config import (
     runs_as_service,
 )
 from weaklink.harness.runner.building.workload_builder import DeclaredCheck
-from weaklink.nemesis.catalog import DataEffect, get_fault_type
-from weaklink.nemesis.validation.kinds import iter_known_faults
+from weaklink.nemesis.catalog import DataEffect
+from weaklink.nemesis.validation.kinds import has_data_effect, iter_known_faults
 from weaklink.systems import get_system_traits
 
 # The checks that a run may perform although neither its plan nor its workload names them.
@@ -200,9 +200,7 @@ def _check_route(plan: Plan, workload: Workload, system: System) -> Iterator[Opt
 
 
 def _check_stop_on(plan: Plan, workload: Workload) -> Iterator[OptionError]:
-    if any(
-        get_fault_type(fault.name).data_effect is DataEffect.ROLLS_BACK for fault in plan.nemesis
-    ):
+    if has_data_effect(plan, DataEffect.ROLLS_BACK):
         message = (
             "cannot be combined with the `restore` fault: the writes that it rolls back are "
             "known only after the run"
@@ -425,7 +423,7 @@ def _list_running_checks(plan: Plan, workload: Workload | None, system: System |
     running |= plan.declared_checks
     if plan.limits:
         running.add(LIMITS_CHECK)
-    if any(get_fault_type(fault.name).data_effect is DataEffect.DAMAGES for fault in plan.nemesis):
+    if has_data_effect(plan, DataEffect.DAMAGES):
         running.add("corruption")
     if system is None or system.reports_state:
         running.add("convergence")

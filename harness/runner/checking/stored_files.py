@@ -14,7 +14,7 @@ from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, list_package_names
-from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.catalog import CORRUPT_FILE
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 MAX_FILES_PER_NODE = 5000
@@ -22,7 +22,7 @@ MAX_FILES_PER_NODE = 5000
 
 def find_file_kinds(plan: Plan, system: System, history: History, run_dir: Path) -> FileKinds:
     """Return what a finished run shows on this machine, if its system tolerates damage."""
-    if CORRUPT_FILE not in system.capabilities.tolerated_faults:
+    if CORRUPT_FILE.name not in system.capabilities.tolerated_faults:
         return FileKinds()
     names = all_node_ids(system)
     stored = set()
@@ -36,7 +36,7 @@ def find_file_kinds(plan: Plan, system: System, history: History, run_dir: Path)
     attempts = tuple(
         FileDamage(fault.options.get("files", "*"), fault.options.get("mode", "bitflip"))
         for package, fault in zip(list_package_names(plan), plan.nemesis, strict=True)
-        if fault.name == CORRUPT_FILE and package in applied
+        if fault.name == CORRUPT_FILE.name and package in applied
     )
     return FileKinds(frozenset(stored), attempts)
 

@@ -33,7 +33,7 @@ from weaklink.harness.store.node_logs import (
     read_node_log,
     separate_stack_dumps,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.catalog import CORRUPT_FILE
 
 MIN_POLL_INTERVAL = 5 * MS  # Raised to 1 ms per node in larger clusters.
 # Context of a forbidden line. More follows it, because that is where a stack trace is.
@@ -73,7 +73,9 @@ class LogMonitor:
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Poll the nodes' log files if due, then pass a completion to the wrapped interpreter."""
-        if op.f == CORRUPT_FILE:  # The damage must not excuse lines that were logged earlier.
+        if (
+            op.f == CORRUPT_FILE.start_op
+        ):  # The damage must not excuse lines that were logged earlier.
             self.poll(now)
         self._poll_if_due(now)
         return self._interpreter.on_completion(op, now)

@@ -44,7 +44,7 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_leading_roles,
     list_maintenance_tasks,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE
+from weaklink.nemesis.catalog import CORRUPT_FILE, MAINTENANCE
 
 # One run in this many damages files: until each kind has had its turns, and from then on.
 FIRST_ROUND_PERIOD = 2
@@ -73,7 +73,7 @@ def can_damage_files(system: System) -> bool:
 
 
 def _list_damageable_services(system: System) -> list[str]:
-    limit = system.capabilities.tolerated_faults.get(CORRUPT_FILE)
+    limit = system.capabilities.tolerated_faults.get(CORRUPT_FILE.name)
     if limit is None:
         return []
     return [
@@ -94,7 +94,7 @@ def _is_first_round(system: System, kinds: FileKinds) -> bool:
 
 def _list_damages(system: System, service: str, kinds: FileKinds) -> Iterator[FileDamage]:
     """Yield the tolerated damages. A declared glob stands for kinds that are not known yet."""
-    limit = system.capabilities.tolerated_faults[CORRUPT_FILE]
+    limit = system.capabilities.tolerated_faults[CORRUPT_FILE.name]
     stored = sorted(kind.glob for kind in kinds.stored if kind.service == service)
     stored = [glob for glob in stored if not any(_is_instance(glob, other) for other in stored)]
     for declared in limit.files or ("*",):
@@ -200,7 +200,7 @@ class DamageSchedule:
         tasks = list_maintenance_tasks(self._system, group.victim)
         for task in self._rng.sample(tasks, min(MAX_TASKS, len(tasks))):
             for node in nodes:
-                self._add(group, MAINTENANCE, task=task, targets=node)
+                self._add(group, MAINTENANCE.name, task=task, targets=node)
             self._now += STEP / 2
 
     def _offer_leadership(self, group: ReplicaGroup, node: NodeId) -> None:
@@ -221,7 +221,7 @@ class DamageSchedule:
                 options["bits"] = self._rng.choice((10, 100))  # Much of the file may be obsolete.
             options["at"] = self._now + index * self._restart_time
             options["duration"] = STEP / 10
-            self._faults.append(ComponentSpec(CORRUPT_FILE, options))
+            self._faults.append(ComponentSpec(CORRUPT_FILE.name, options))
         return len(damages) * self._restart_time
 
     def _choose_damages(self, service: str) -> list[FileDamage]:

@@ -28,8 +28,9 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     is_reusable,
     sample_declared_fault,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, TRIGGER_NODE
+from weaklink.nemesis.actions import TRIGGER_NODE
 from weaklink.nemesis.catalog import (
+    CORRUPT_FILE,
     FAULT_ALIASES,
     STANDARD_FAULTS,
     get_declared_name,
@@ -92,14 +93,14 @@ class FaultSampler:
         ]
         # Faults with unrelated targets cannot be kept to a minority.
         kinds = {name for name, limit in tolerated.items() if not limit.minority_only}
-        kinds.discard(CORRUPT_FILE)
+        kinds.discard(CORRUPT_FILE.name)
         if not system.capabilities.tolerated_faults:
             # An application gets the cluster operations of its services only if its plan has them.
             kinds -= {"membership", "transfer", "maintenance"}.difference(
                 fault.name for fault in base_faults
             )
         # A replacement would destroy another copy of the data, in addition to the corrupted ones.
-        if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
+        if any(fault.name == CORRUPT_FILE.name for fault in plan.nemesis):
             kinds.discard("replace")
         # A kind that is listed several times is sampled more often.
         self._kinds = sorted(kinds) + [kind for kind in FAVORED_KINDS if kind in kinds]

@@ -19,7 +19,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_settings
 from weaklink.harness.search.random_plans.rotation import rotate
-from weaklink.nemesis.actions import MAINTENANCE
+from weaklink.nemesis.catalog import MAINTENANCE
 
 SPELLINGS = "spellings"  # The option of the system.
 
@@ -62,7 +62,8 @@ def remove_excluded_tasks(plan: Plan) -> Plan:
     faults = tuple(
         fault
         for fault in plan.nemesis
-        if fault.name != MAINTENANCE or fault.options["task"] not in plan.fuzz.excluded_features
+        if fault.name != MAINTENANCE.name
+        or fault.options["task"] not in plan.fuzz.excluded_features
     )
     return replace(plan, nemesis=faults)
 
@@ -82,5 +83,5 @@ def list_spellings(plan: Plan) -> list[str]:
 
 def list_used_features(plan: Plan) -> list[str]:
     """Return the spellings that a plan lists, and the tasks of its faults."""
-    tasks = [fault.options["task"] for fault in plan.nemesis if fault.name == MAINTENANCE]
+    tasks = [fault.options["task"] for fault in plan.nemesis if fault.name == MAINTENANCE.name]
     return [*list_spellings(plan), *tasks]

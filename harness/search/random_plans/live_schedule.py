@@ -45,8 +45,10 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     list_maintenance_tasks,
     sample_declared_fault,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, TRIGGER_NODE
+from weaklink.nemesis.actions import TRIGGER_NODE
 from weaklink.nemesis.catalog import (
+    CORRUPT_FILE,
+    MAINTENANCE,
     STANDARD_FAULTS,
     DataEffect,
     FaultDuration,
@@ -105,7 +107,7 @@ class LiveSchedule:
         self._groups = list_replica_groups(system, rng)
         self._reconfigurations = [fault for fault in base_faults if fault.name in RECONFIGURATIONS]
         self._tolerated = dict(find_tolerated_faults(system, self._reconfigurations))
-        self._tolerated.pop(CORRUPT_FILE, None)  # It has separate runs.
+        self._tolerated.pop(CORRUPT_FILE.name, None)  # It has separate runs.
         self._faults: list[ComponentSpec] = []
         self._now = 0.0  # The start of the current episode.
         self._end = self._length  # When the current part of the run ends.
@@ -222,7 +224,7 @@ class LiveSchedule:
             if task == frequent:
                 period = self._sample_failovers(1, 4)
                 targets = rng.choice(("one", "all"))
-            self._repeat(group, MAINTENANCE, period, self._end, task=task, targets=targets)
+            self._repeat(group, MAINTENANCE.name, period, self._end, task=task, targets=targets)
 
     # The second part. Each episode returns its length.
 
@@ -337,7 +339,7 @@ class LiveSchedule:
             # The node may have been the leader, which the others must replace first.
             for start in (self._failover / 4, 2 * self._failover):
                 writer = self._rng.choice(others or [node])
-                self._add(group, MAINTENANCE, start, 0, task=BULK_LOAD, targets=writer)
+                self._add(group, MAINTENANCE.name, start, 0, task=BULK_LOAD, targets=writer)
         return absence
 
     def _hand_over_between_majorities(self, group: ReplicaGroup) -> float:
@@ -394,7 +396,7 @@ class LiveSchedule:
         tasks = list_maintenance_tasks(self._system, node)
         for task in rng.sample(tasks, min(2, len(tasks))):
             period = self._sample_failovers(0.2, 0.8)
-            self._repeat(group, MAINTENANCE, period, length, task=task, targets=node)
+            self._repeat(group, MAINTENANCE.name, period, length, task=task, targets=node)
         if not tasks or rng.random() < 0.3:
             self._add(group, "transfer", rng.uniform(0, length), 0, targets=node)
         return length

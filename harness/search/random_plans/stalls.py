@@ -17,7 +17,7 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults
-from weaklink.nemesis.actions import STALL
+from weaklink.nemesis.catalog import STALL
 from weaklink.nemesis.targets import NodeSetTarget, dump_targets, name_nodes
 
 STALL_PROBABILITY = 0.75  # The other runs can show that a failure needs no stalls.
@@ -31,14 +31,14 @@ def may_generate_stalls(base: ResolvedPlan) -> bool:
 
     A stall is a short pause of one thread, so a system that tolerates `pause` must tolerate it.
     """
-    if base.driver is not DriverKind.VM or STALL in base.system.capabilities.excluded_faults:
+    if base.driver is not DriverKind.VM or STALL.name in base.system.capabilities.excluded_faults:
         return False
     return has_stalls(base.plan) or "pause" in find_tolerated_faults(base.system, ())
 
 
 def has_stalls(plan: Plan) -> bool:
     """Return whether a plan has a `stall` fault."""
-    return any(fault.name == STALL for fault in plan.nemesis)
+    return any(fault.name == STALL.name for fault in plan.nemesis)
 
 
 def add_random_stalls(plan: Plan, base: Plan) -> Plan:
@@ -71,4 +71,4 @@ def _sample_stalls(current: ResolvedPlan, rng: Random) -> ComponentSpec:
         "at": serialize_duration(rng.randint(0, half_ms) * MS),
         "duration": serialize_duration(max(1, half_ms) * MS),
     }
-    return ComponentSpec(STALL, options)
+    return ComponentSpec(STALL.name, options)

@@ -16,8 +16,10 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE, STALL
 from weaklink.nemesis.catalog import (
+    CORRUPT_FILE,
+    MAINTENANCE,
+    STALL,
     AdminRequest,
     get_declared_name,
     get_fault_type,
@@ -54,7 +56,7 @@ def find_tolerated_faults(
         name = get_declared_name(fault.name, fault.options)
         fault_type = get_fault_type(name)
         is_risky = name in DISK_LOSSES or fault_type.moves_clocks or fault_type.acts_on_disks
-        if not is_risky and name != STALL:
+        if not is_risky and name != STALL.name:
             names.append(name)
     return {name: NO_LIMIT for name in names if name not in capabilities.excluded_faults}
 
@@ -62,7 +64,7 @@ def find_tolerated_faults(
 def is_reusable(fault: ComponentSpec, tolerated: Mapping[str, FaultLimit]) -> bool:
     """Return whether a base plan's fault is certain to be tolerated in another cluster."""
     name = get_declared_name(fault.name, fault.options)
-    if name not in tolerated or name in (*DISK_LOSSES, CORRUPT_FILE):
+    if name not in tolerated or name in (*DISK_LOSSES, CORRUPT_FILE.name):
         return False
     if tolerated[name].minority_only:
         return False
@@ -93,7 +95,9 @@ def sample_declared_fault(
 
     if name == "corrupt" and "silent-wipe" in tolerated and rng.random() < 0.5:
         fault = ComponentSpec(name, {"silent_wipe": True})
-    elif name == MAINTENANCE and (tasks := list_maintenance_tasks(system, node or system.nodes[0])):
+    elif name == MAINTENANCE.name and (
+        tasks := list_maintenance_tasks(system, node or system.nodes[0])
+    ):
         fault = ComponentSpec(name, {"task": rng.choice(tasks)})
     elif name == "membership" and len(system.nodes) == 2:  # The default would skip every removal.
         fault = ComponentSpec(name, {"min_members": 1})

@@ -21,8 +21,8 @@ from weaklink.harness.search.shrinker.plan_times import (
     floor_to_ms,
     get_fault_start,
 )
-from weaklink.nemesis.actions import CORRUPT_FILE, TRIGGER_NODE
-from weaklink.nemesis.catalog import FaultDuration, get_fault_type
+from weaklink.nemesis.actions import TRIGGER_NODE
+from weaklink.nemesis.catalog import CORRUPT_FILE, FaultDuration, get_fault_type
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES, is_disturbing, nemesis_events
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import (
@@ -210,7 +210,7 @@ def _name_rare_file(entry: ComponentSpec, event: str) -> dict[str, Any]:
 
 def _narrow_damaged_files(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, str]:
     """Return plan options that damage the same file as in a recorded run, if it had one."""
-    if entry.name != CORRUPT_FILE:
+    if entry.name != CORRUPT_FILE.name:
         return {}
     evidence = report.get("evidence", {})
     globs = {

@@ -18,7 +18,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.random_plans.features import list_spellings
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults, get_targets
 from weaklink.harness.search.shrinker.plan_times import get_fault_end, get_fault_start
-from weaklink.nemesis.actions import STALL
+from weaklink.nemesis.catalog import STALL
 from weaklink.nemesis.targets import list_names
 
 STALL_WEIGHT = 4  # Stalls on one node during a whole run count as this many further faults.
@@ -128,7 +128,7 @@ def make_failing_run(
 def _average_stalled_nodes(explicit_faults: Sequence[ComponentSpec], time_limit: Nanos) -> float:
     node_time = 0
     for fault in explicit_faults:
-        if fault.name == STALL:
+        if fault.name == STALL.name:
             node_count = len(list_names(get_targets(fault)))
             node_time += node_count * (get_fault_end(fault) - get_fault_start(fault))
     return node_time / time_limit if node_time else 0

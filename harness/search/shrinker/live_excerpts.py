@@ -18,7 +18,7 @@ from weaklink.harness.search.shrinker.plan_times import (
     shift_times,
 )
 from weaklink.harness.search.shrinker.trimming import truncate_after_failure
-from weaklink.nemesis.actions import CORRUPT_FILE, MAINTENANCE
+from weaklink.nemesis.catalog import CORRUPT_FILE, MAINTENANCE
 from weaklink.nemesis.targets import NodeSetTarget, name_nodes
 
 RECENT_FAULTS = 3  # How many of the faults before a live failure are tried first.
@@ -41,7 +41,9 @@ def list_damage_excerpts(plan: Plan, run: FailingRun) -> list[Plan]:
     faults = sorted(plan.nemesis, key=get_fault_start)
     suspects = [run.history.calls[index].served_by for index in run.counterexample]
     suspect_targets = [(NodeSetTarget(name_nodes([node])),) for node in suspects if node]
-    last_damages = {get_targets(fault): fault for fault in faults if fault.name == CORRUPT_FILE}
+    last_damages = {
+        get_targets(fault): fault for fault in faults if fault.name == CORRUPT_FILE.name
+    }
     damages = sorted(
         last_damages.values(), key=lambda damage: get_targets(damage) not in suspect_targets
     )
@@ -61,8 +63,8 @@ def list_damage_excerpts(plan: Plan, run: FailingRun) -> list[Plan]:
 
 def split_tasks_from_faults(plan: Plan) -> list[Plan]:
     """Return `plan` without its maintenance tasks, and with only those, if it has both kinds."""
-    tasks = tuple(fault for fault in plan.nemesis if fault.name == MAINTENANCE)
-    others = tuple(fault for fault in plan.nemesis if fault.name != MAINTENANCE)
+    tasks = tuple(fault for fault in plan.nemesis if fault.name == MAINTENANCE.name)
+    others = tuple(fault for fault in plan.nemesis if fault.name != MAINTENANCE.name)
     if not (tasks and others):
         return []
     return [replace(plan, nemesis=others), replace(plan, nemesis=tasks)]
@@ -89,7 +91,7 @@ def list_excerpts(plan: Plan) -> list[Plan]:
             end = min(end, get_fault_end(selected[-1]) + LIVE_MARGIN)
         kept = tuple(sorted(selected, key=get_fault_start))
         offset = max(0, min(end, get_fault_start(kept[0])) - LIVE_MARGIN)
-        if any(fault.name == CORRUPT_FILE for fault in kept):
+        if any(fault.name == CORRUPT_FILE.name for fault in kept):
             offset = 0  # The earlier workload fills the files.
         shifted = shift_times(replace(plan, nemesis=kept), -offset)
         excerpt = replace(round_times(shifted), time_limit=floor_to_ms(end - offset))

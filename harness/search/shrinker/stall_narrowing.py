@@ -13,7 +13,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults, get_targets
 from weaklink.harness.search.shrinker.failing_run import FailingRun, get_failure_time
 from weaklink.harness.search.shrinker.plan_times import floor_to_ms, get_fault_end, get_fault_start
-from weaklink.nemesis.actions import STALL
+from weaklink.nemesis.catalog import STALL
 from weaklink.nemesis.targets import NodeSetTarget, dump_targets, list_names, name_nodes
 
 MIN_STALL_PERIOD = 50 * MS
@@ -24,7 +24,7 @@ def narrow_stalls(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     faults = extract_applied_faults(run.plan, run.history)
     variants = []
     for index, fault in enumerate(faults):
-        if fault.name == STALL:
+        if fault.name == STALL.name:
             for options in (*_list_single_nodes(run, fault), *_list_periods(run, fault)):
                 narrowed = replace(fault, options={**fault.options, **options})
                 variants.append((*faults[:index], narrowed, *faults[index + 1 :]))

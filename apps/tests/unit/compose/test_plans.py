@@ -10,7 +10,7 @@ from apps.tests.support.compose_files import require_compose
 from tests.unit.harness.plan.test_parser import SCALAR_SPELLINGS, read_plan_text
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.nemesis.actions import CORRUPT_FILE
+from weaklink.nemesis.catalog import CORRUPT_FILE
 
 
 def test_container_is_rejected(tmp_path: Path) -> None:
@@ -20,7 +20,7 @@ def test_container_is_rejected(tmp_path: Path) -> None:
     plan = {
         "system": {"compose": str(file)},
         "workload": {"operations": {"look": {"get": "/"}}},
-        "nemesis": [{"fault": CORRUPT_FILE, "targets": "api", "allow_outage": True}],
+        "nemesis": [{"fault": CORRUPT_FILE.name, "targets": "api", "allow_outage": True}],
     }
     with pytest.raises(PlanError, match="a container has no data directory"):
         load_plan(plan)

@@ -19,14 +19,15 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.nemesis.actions import CORRUPT_FILE, CorruptFile
+from weaklink.nemesis.actions import CorruptFile
+from weaklink.nemesis.catalog import CORRUPT_FILE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.schedule.package import compose_packages
 
 
 def make_plan(system: str = "etcd", nodes: int = 3, **options: Any) -> Plan:
     plan = {"system": system, "nodes": nodes, "driver": "live", "workload": "register"}
-    return load_plan(plan | {"nemesis": [{"fault": CORRUPT_FILE, **options}]})
+    return load_plan(plan | {"nemesis": [{"fault": CORRUPT_FILE.name, **options}]})
 
 
 @pytest.mark.parametrize(
@@ -36,7 +37,7 @@ def make_plan(system: str = "etcd", nodes: int = 3, **options: Any) -> Plan:
 def test_limit_covers_all_faults_of_a_run(nodes: int, allow_outage: bool, expected: int) -> None:
     cluster = FakeFaultCluster(nodes)
     packages = [
-        make_fault_package(CORRUPT_FILE, targets, targets=targets, allow_outage=allow_outage)
+        make_fault_package(CORRUPT_FILE.name, targets, targets=targets, allow_outage=allow_outage)
         for targets in ("one", "minority", "n2")
     ]
     run_fault_packages(cluster, packages)
@@ -48,10 +49,12 @@ def test_limit_covers_all_faults_of_a_run(nodes: int, allow_outage: bool, expect
 
 def test_pending_fault_counts_towards_the_limit() -> None:
     cluster = FakeFaultCluster(3)
-    nemesis = compose_packages([make_fault_package(CORRUPT_FILE, name) for name in "ab"]).nemesis
-    pending = invoke(CORRUPT_FILE, {"package": "a", "targets": "n1"})
+    nemesis = compose_packages(
+        [make_fault_package(CORRUPT_FILE.name, name) for name in "ab"]
+    ).nemesis
+    pending = invoke(CORRUPT_FILE.name, {"package": "a", "targets": "n1"})
     nemesis.plan_actions(pending, cluster.view(), Random(0))
-    assert cluster.inject_fault(nemesis, CORRUPT_FILE, "n2", "b").state == "skipped"
+    assert cluster.inject_fault(nemesis, CORRUPT_FILE.name, "n2", "b").state == "skipped"
 
 
 @pytest.mark.parametrize(
@@ -85,13 +88,13 @@ def test_maelstrom_program_is_rejected() -> None:
         "nodes": 3,
     }
     with pytest.raises(PlanError, match="does not support corrupt-file") as error:
-        load_plan(plan | {"driver": "live", "nemesis": [{"fault": CORRUPT_FILE}]})
+        load_plan(plan | {"driver": "live", "nemesis": [{"fault": CORRUPT_FILE.name}]})
     assert len(error.value.issues) == 1
 
 
 def test_damage_lasts_until_the_node_is_wiped() -> None:
     history = build_history(
-        fault_op(10, CORRUPT_FILE, targets=["n1", "n2"], evidence={"damaged": 1, "n1": {}}),
+        fault_op(10, CORRUPT_FILE.name, targets=["n1", "n2"], evidence={"damaged": 1, "n1": {}}),
         fault_op(20, "heal-disk", targets=["n1", "n2"]),
         fault_op(30, "replaced", targets=["n2"], evidence={"wiped": 1}),
         fault_op(40, "replaced", targets=["n1"], evidence={"wiped": 1}),
