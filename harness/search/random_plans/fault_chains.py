@@ -9,27 +9,23 @@ All times are multiples of the system's failover time.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.system import System
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.boundary_values import (
-    format_ms,
-    log_uniform,
-    sample_near_boundary,
-)
+from weaklink.harness.search.random_plans.boundary_values import log_uniform, sample_near_boundary
 from weaklink.harness.search.random_plans.tolerated_faults import (
     DISK_LOSSES,
     RECONFIGURATIONS,
     list_leading_roles,
 )
 from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
-from weaklink.nemesis.runtime.triggers import END_SUFFIX, MEMBER_ADDED, candidate_triggers
+from weaklink.nemesis.runtime.triggers import MEMBER_ADDED, candidate_triggers
+from weaklink.nemesis.scenarios.timeline import Failovers, Injection, Moment, NodesOf, Timeline
 from weaklink.nemesis.targets import OTHERS, TOGETHER
 
 CHAIN_FAULTS = frozenset({"partition", "kill"})  # A system must tolerate these.
@@ -41,53 +37,7 @@ DOWNTIME = 0.02  # Of a restart that the other nodes do not notice.
 SLOW_LINK_DELAY = (0.1, 0.4)  # A longer delay would count as a failure.
 CHANGE_ROUND_TRIPS = 6  # About how many a removal and a join take together.
 
-
-class _Action(Struct, frozen=True):
-    """What a step does.
-
-    Attributes:
-        kind: The name of the fault.
-        options: Its options, without a schedule.
-        duration: With 0, the fault is instantaneous or lasts for good.
-        election_time: About how long after its start a new leader takes over, or 0 if none does.
-    """
-
-    kind: str
-    options: Mapping[str, Any]
-    duration: float = 0
-    election_time: float = 0
-
-
-class _Moment(Struct, frozen=True):
-    """When a step starts. `estimate` counts from the start of the chain, and omits `delay`."""
-
-    estimate: float = 0
-    follows: str = ""
-    delay: float = 0
-    trigger: Sequence[Any] = ()
-    timeout: float = 0
-
-    @property
-    def time(self) -> float:
-        return self.estimate + self.delay
-
-
-class _Step(Struct, frozen=True):
-    label: str
-    moment: _Moment
-    action: _Action
-
-    @property
-    def start(self) -> float:
-        return self.moment.time
-
-    @property
-    def end(self) -> float:
-        return self.start + self.action.duration
-
-    @property
-    def settled(self) -> float:
-        return max(self.end, self.start + self.action.election_time)
+_Node = str | NodesOf  # A target that usually selects one node.
 
 
 class ChainSampler:
@@ -123,9 +73,8 @@ class ChainSampler:
         self._reports_members = MEMBER_ADDED in triggers
         # Watching for an event slows down the whole run, so all chains share a few.
         self._events = rng.choices(triggers, k=rng.choice((0, 0, 2)))
-        self._name = ""  # Of the current chain.
+        self._chain = Timeline("")  # The current chain.
         self._victim = ""  # The node that its steps strike regardless of its role.
-        self._steps: list[_Step] = []
 
     def sample_chains(self, start_ms: float, end_ms: float) -> list[ComponentSpec]:
         """Return the faults of enough chains to fill the period between two times.
@@ -135,15 +84,15 @@ class ChainSampler:
         rng = self._rng
         faults: list[ComponentSpec] = []
         remaining = (end_ms - start_ms) / self._failover_ms
-        start = _Moment(delay=start_ms / self._failover_ms)
+        start = Moment(delay=start_ms / self._failover_ms)
         for number in range(1, MAX_CHAINS + 1):
             moment = self._begin_chain(f"chain{number}")
             if rng.random() < 0.25:
                 self._lose_minority(moment, rng.uniform(*OUTAGE))
             else:
-                self._add(moment, self._choose_action(moment))
+                self._chain.add(moment, self._choose_injection(moment))
                 self._expose_damage()
-            faults += self._to_faults(start)
+            faults += self._chain.to_faults(self._failover_ms, start)
             start = self._after_settling()
             remaining -= start.time
             if remaining < 0:
@@ -157,15 +106,14 @@ class ChainSampler:
         the time `settled_ms`.
         """
         self._lose_minority(self._begin_chain("last"), 0)
-        start = settled_ms / self._failover_ms - self._find_last_to_end().end
-        return self._to_faults(_Moment(delay=max(0, start)))
+        start = settled_ms / self._failover_ms - self._chain.find_last_to_end().end
+        return self._chain.to_faults(self._failover_ms, Moment(delay=max(0, start)))
 
-    def _begin_chain(self, name: str) -> _Moment:
+    def _begin_chain(self, name: str) -> Moment:
         """Begin a new chain with steps that may damage a node, and return when to strike next."""
         rng = self._rng
-        self._name = name
+        self._chain = Timeline(name)
         self._victim = rng.choice(self._system.nodes)
-        self._steps = []
         if "packet" in self._kinds:
             departure = self._choose_departure()
             phases = self._list_join_phases(departure)
@@ -174,128 +122,137 @@ class ChainSampler:
             changes = [fault for fault in self._special_faults if fault.name in RECONFIGURATIONS]
             if changes and rng.random() < 0.5:
                 return self._begin_unfinished_change(self._aim_fault(rng.choice(changes)))
-        moment = _Moment()
+        moment = Moment()
         for _ in range(rng.choice((1, 1, 1, 2, 2, 3))):
-            self._add(moment, self._choose_action(moment))
+            self._chain.add(moment, self._choose_injection(moment))
             moment = self._choose_moment()
         return moment
 
-    def _begin_slow_join(self, departure: _Action, phase: Sequence[str]) -> _Moment:
+    def _begin_slow_join(self, departure: Injection, phase: Sequence[str]) -> Moment:
         """Let the victim leave and return over slow links, and return a moment of its `phase`."""
         rng = self._rng
         delay = rng.uniform(*SLOW_LINK_DELAY)
         length = departure.duration + CHANGE_ROUND_TRIPS * delay
         timeout = length + ELECTION_TIME  # The victim may be the leader.
         direction = rng.choice(("inbound", "inbound", "inbound", "outbound"))
-        self._add(_Moment(), self._slow_down(self._victim, direction, delay, timeout))
-        self._add(_Moment(), departure)
+        self._chain.add(Moment(), self._slow_down(self._victim, direction, delay, timeout))
+        step = self._chain.add(Moment(), departure)
         reaction = rng.choice((0, 0, rng.uniform(0, 2 * delay)))
-        return _Moment(length, self._steps[-1].label, reaction, phase, timeout)
+        return Moment(follows=step, trigger=phase, timeout=timeout, delay=reaction, estimate=length)
 
-    def _begin_unfinished_change(self, change: _Action) -> _Moment:
+    def _begin_unfinished_change(self, change: Injection) -> Moment:
         """Cut off the leader as a change begins, so that its successor must finish or undo it."""
         rng = self._rng
         leader = self._choose_leader()
         delay = rng.uniform(*SLOW_LINK_DELAY)
-        self._add(_Moment(), self._slow_down(leader, "inbound", delay, 1 + 2 * delay))
-        self._add(_Moment(delay=2 * delay), change)
+        self._chain.add(Moment(), self._slow_down(leader, "inbound", delay, 1 + 2 * delay))
+        self._chain.add(Moment(delay=2 * delay), change)
         options = {"targets": leader, "direction": rng.choice(("both", "outbound"))}
-        isolation = _Action("partition", options, rng.uniform(*OUTAGE), ELECTION_TIME)
-        self._add(_Moment(delay=delay * rng.uniform(1.5, 2.5)), isolation)
+        isolation = Injection("partition", options, rng.uniform(*OUTAGE), ELECTION_TIME)
+        self._chain.add(Moment(delay=delay * rng.uniform(1.5, 2.5)), isolation)
         return self._choose_moment()
 
-    def _choose_departure(self) -> _Action:
+    def _choose_departure(self) -> Injection:
         """Choose a fault after which the victim must catch up."""
         rng = self._rng
         victim = {"targets": self._victim}
         absence = log_uniform(rng, 0.1, 2)
-        departures = [_Action("kill", victim, rng.uniform(*OUTAGE))]
+        departures = [Injection("kill", victim, rng.uniform(*OUTAGE))]
         if "membership" in self._kinds:
-            departures += [_Action("membership", victim, absence)] * 3
+            departures += [Injection("membership", victim, absence)] * 3
         return rng.choice(departures + self._list_disk_losses(self._victim, absence))
 
-    def _list_join_phases(self, departure: _Action) -> list[list[str]]:
+    def _list_join_phases(self, departure: Injection) -> list[list[str]]:
         """Return the triggers for the beginning and for the end of the victim's return."""
         # Managers replace a failed node. A consensus group keeps it, unless it has lost its disk.
-        is_crash = departure.kind == "kill" and departure.options.keys() == {"targets"}
+        is_crash = departure.fault == "kill" and departure.options.keys() == {"targets"}
         if self._reports_members and (self._system.managers or not is_crash):
             return [[*self._states, MEMBER_ADDED], [MEMBER_ADDED]]
         return [self._states] if self._states else []
 
-    def _lose_minority(self, moment: _Moment, duration: float) -> None:
+    def _lose_minority(self, moment: Moment, duration: float) -> None:
         """Take away a minority with the leader, just after another node has fallen behind."""
         rng = self._rng
         lag = log_uniform(rng, 0.02, 1)
         kind = rng.choice(("kill", "partition"))
-        self._add(moment, _Action(kind, {"targets": self._victim}, lag + rng.uniform(0.3, 1)))
-        moment = replace(moment, delay=moment.delay + lag)
+        self._chain.add(
+            moment, Injection(kind, {"targets": self._victim}, lag + rng.uniform(0.3, 1))
+        )
+        moment = moment.later_by(lag)
         targets = {TOGETHER: self._fill_minority(self._choose_leader_at(moment))}
-        self._add(
-            moment, _Action(rng.choice(("kill", "partition")), {"targets": targets}, duration)
+        self._chain.add(
+            moment, Injection(rng.choice(("kill", "partition")), {"targets": targets}, duration)
         )
 
     def _expose_damage(self) -> None:
         """Let the cluster settle, and then rely on a node of an earlier step."""
         rng = self._rng
-        node = self._choose_earlier_node(self._after_end(0))
-        actions = [self._require_for_quorum(node)]
+        node = self._choose_earlier_node(self._chain.after_end())
+        injections = [self._require_for_quorum(node)]
         if "transfer" in self._kinds:
-            actions += [_Action("transfer", {"targets": node})] * 2
+            injections += [Injection("transfer", {"targets": node})] * 2
         # Alone, the node serves reads from its own state, and may wrongly believe in a quorum.
-        isolation = _Action("partition", {"targets": node}, rng.uniform(*OUTAGE))
+        isolation = Injection("partition", {"targets": node}, rng.uniform(*OUTAGE))
         restart = self._restart(rng.choice((node, node, "all")))
-        reliance = rng.choice(actions)
+        reliance = rng.choice(injections)
         endings = ([reliance], [reliance], [restart], [restart, reliance], [reliance, isolation])
-        for action in rng.choice(endings):
-            self._add(self._after_settling(), action)
+        for injection in rng.choice(endings):
+            self._chain.add(self._after_settling(), injection)
 
     # When a step starts
 
-    def _choose_moment(self) -> _Moment:
+    def _choose_moment(self) -> Moment:
         """Choose among the moments at which the cluster reacts to the previous step."""
         rng = self._rng
-        previous = self._steps[-1]
-        last = self._find_last_to_end()
+        previous = self._chain.steps[-1]
+        last = self._chain.find_last_to_end()
         lag = log_uniform(rng, 0.003, 0.4)
         reaction = rng.choice((0, lag))
         # This does not wait until the previous step is applied, so it can interrupt a request.
-        concurrent = replace(previous.moment, delay=previous.moment.delay + lag)
-        moments = [concurrent, self._after_end(lag)]
+        concurrent = previous.moment.later_by(lag)
+        moments = [concurrent, self._chain.after_end(lag)]
         if previous.moment.trigger:
             moments += [concurrent] * 2
-        if previous.action.duration > 1:
-            before_return = max(0, previous.action.duration - lag)
+        if previous.injection.duration > 1:
+            before_return = max(0, previous.injection.duration - lag)
             delay = rng.choice((rng.uniform(0.3, 1), before_return))
-            moments.append(_Moment(previous.start, previous.label, delay))
-        if (wait := previous.action.election_time) and self._leaders:
+            moments.append(Moment(follows=previous, delay=delay, estimate=previous.start))
+        if (wait := previous.injection.election_time) and self._leaders:
             timeout = wait + ELECTION_TIME
-            takeover = _Moment(
-                previous.start + wait, previous.label, reaction, self._leaders, timeout
+            takeover = Moment(
+                follows=previous,
+                trigger=self._leaders,
+                timeout=timeout,
+                delay=reaction,
+                estimate=previous.start + wait,
             )
             moments += [takeover] * 3
             moments.append(replace(takeover, trigger=self._events or self._leaders))
         recovery_events = self._events or self._states
-        if recovery_events and last.action.duration > 1:
-            follows = last.label + END_SUFFIX
-            moments += [_Moment(last.end + 0.3, follows, reaction, recovery_events, 0.7)] * 2
+        if recovery_events and last.injection.duration > 1:
+            recovery = Moment(
+                follows=last,
+                awaits_end=True,
+                trigger=recovery_events,
+                timeout=0.7,
+                delay=reaction,
+                estimate=last.end + 0.3,
+            )
+            moments += [recovery] * 2
         return rng.choice(moments)
 
-    def _after_end(self, delay: float) -> _Moment:
-        last = self._find_last_to_end()
-        return _Moment(last.end, last.label + END_SUFFIX, delay)
-
-    def _after_settling(self) -> _Moment:
-        election = max(step.settled for step in self._steps) - self._find_last_to_end().end
-        return self._after_end(election + log_uniform(self._rng, 0.3, 1.2))
-
-    def _find_last_to_end(self) -> _Step:
-        return max(self._steps, key=lambda step: step.end)
+    def _after_settling(self) -> Moment:
+        return self._chain.after_settling(log_uniform(self._rng, 0.3, 1.2))
 
     # What a step does
 
-    def _choose_action(self, moment: _Moment) -> _Action:
+    def _choose_injection(self, moment: Moment) -> Injection:
         rng = self._rng
-        nodes = [self._choose_leader_at(moment), self._choose_leader_at(moment), self._victim]
+        nodes: list[_Node] = [
+            self._choose_leader_at(moment),
+            self._choose_leader_at(moment),
+            self._victim,
+        ]
         if moment.follows:
             nodes.append(self._choose_earlier_node(moment))
         if moment.trigger:
@@ -304,9 +261,9 @@ class ChainSampler:
         if node == TRIGGER_NODE and moment.trigger == self._leaders and len(self._leaders) == 1:
             node = self._leaders[0]
 
-        builders: list[Callable[[str], _Action]] = [self._take_away] * 6
+        builders: list[Callable[[_Node], Injection]] = [self._take_away] * 6
         builders += [self._take_away_quorum, self._disconnect_clients]
-        if self._steps:
+        if self._chain.steps:
             builders += [self._restart, self._restart, self._restart_without_disk]
         if "packet" in self._kinds:
             builders += [self._hold_messages] * 2
@@ -314,7 +271,7 @@ class ChainSampler:
             builders += [self._use_special_fault] * 3
         return rng.choice(builders)(node)
 
-    def _take_away(self, node: str) -> _Action:
+    def _take_away(self, node: _Node) -> Injection:
         """Make a node unavailable until the others have continued without it."""
         rng = self._rng
         kinds = ("partition", "partition", "partition", "kill", "kill", "pause", "pause")
@@ -327,51 +284,51 @@ class ChainSampler:
         duration = rng.uniform(*OUTAGE)
         if rng.random() < (0.4 if kind == "pause" else 0.1):  # Sessions and requests expire too.
             duration = sample_near_boundary(self._timeouts, *LONG_OUTAGE, rng)
-        return _Action(kind, options, duration, self._estimate_election(node))
+        return Injection(kind, options, duration, self._estimate_election(node))
 
-    def _take_away_quorum(self, _node: str) -> _Action:
+    def _take_away_quorum(self, _node: _Node) -> Injection:
         """Leave no majority, so that the leader may succeed itself with uncommitted entries."""
         rng = self._rng
         duration = rng.uniform(1, OUTAGE[1])
         if self._system.managers:
-            return _Action("kill", {"targets": "majority"}, duration)
+            return Injection("kill", {"targets": "majority"}, duration)
         groups = [[node] for node in self._system.nodes]
-        return _Action("partition", {"groups": groups}, duration, duration + 1)
+        return Injection("partition", {"groups": groups}, duration, duration + 1)
 
-    def _disconnect_clients(self, node: str) -> _Action:
+    def _disconnect_clients(self, node: _Node) -> Injection:
         """Make the clients of a node move, or stop all requests, which could overwrite damage."""
         groups = [[self._rng.choice((node, "all"))], [CLIENTS]]
-        return _Action("partition", {"groups": groups}, self._rng.uniform(1, 4))
+        return Injection("partition", {"groups": groups}, self._rng.uniform(1, 4))
 
-    def _restart(self, node: str) -> _Action:
-        return _Action("kill", {"targets": node}, DOWNTIME, self._estimate_election(node))
+    def _restart(self, node: _Node) -> Injection:
+        return Injection("kill", {"targets": node}, DOWNTIME, self._estimate_election(node))
 
-    def _restart_without_disk(self, _node: str) -> _Action:
+    def _restart_without_disk(self, _node: _Node) -> Injection:
         losses = self._list_disk_losses(self._victim, DOWNTIME)
         return self._rng.choice(losses) if losses else self._restart(self._victim)
 
-    def _list_disk_losses(self, node: str, downtime: float) -> list[_Action]:
+    def _list_disk_losses(self, node: _Node, downtime: float) -> list[Injection]:
         return [
-            _Action("kill", {"targets": node, **fault.options}, downtime)
+            Injection("kill", {"targets": node, **fault.options}, downtime)
             for name, fault in DISK_LOSSES.items()
             if name in self._kinds and fault.name == "kill"
         ]
 
-    def _estimate_election(self, lost_node: str) -> float:
+    def _estimate_election(self, lost_node: _Node) -> float:
         return ELECTION_TIME if lost_node in (*self._leaders, "all") else 0
 
-    def _slow_down(self, node: str, direction: str, delay: float, duration: float) -> _Action:
+    def _slow_down(self, node: _Node, direction: str, delay: float, duration: float) -> Injection:
         """Delay a node's messages. Otherwise a change is over before another step can strike."""
         options = {"targets": node, "direction": direction, "clients": False}
-        return _Action("packet", {**options, "delay": self._format(delay)}, duration)
+        return Injection("packet", {**options, "delay": Failovers(delay)}, duration)
 
-    def _hold_messages(self, node: str) -> _Action:
+    def _hold_messages(self, node: _Node) -> Injection:
         """Deliver the messages of one link, or of one node, an election or two late."""
         rng = self._rng
         delay = log_uniform(rng, 0.8, 3 * ELECTION_TIME)
         options: dict[str, Any] = {
             "direction": rng.choice(("inbound", "outbound")),
-            "delay": self._format(delay),
+            "delay": Failovers(delay),
         }
         is_one_link = rng.random() < 0.5
         if is_one_link:
@@ -381,88 +338,60 @@ class ChainSampler:
         if rng.random() < 0.5:  # As on a new connection. Otherwise later messages wait too.
             options["reorder"] = 1
         election_time = 0 if is_one_link else self._estimate_election(node)
-        return _Action("packet", options, log_uniform(rng, 0.2, 2), election_time)
+        return Injection("packet", options, log_uniform(rng, 0.2, 2), election_time)
 
-    def _use_special_fault(self, _node: str) -> _Action:
+    def _use_special_fault(self, _node: _Node) -> Injection:
         return self._aim_fault(self._rng.choice(self._special_faults))
 
-    def _aim_fault(self, fault: ComponentSpec) -> _Action:
+    def _aim_fault(self, fault: ComponentSpec) -> Injection:
         """Use the fault's own targets or the victim, which are both within its declared limit."""
         rng = self._rng
         options = dict(fault.options)
         if "targets" in options and rng.random() < 0.6:
             options["targets"] = self._victim
         duration = 0 if fault.name == "transfer" else log_uniform(rng, 0.1, 3)
-        return _Action(fault.name, options, duration)
+        return Injection(fault.name, options, duration)
 
-    def _require_for_quorum(self, node: str) -> _Action:
+    def _require_for_quorum(self, node: _Node) -> Injection:
         """Cut off as many other replicas as the system can do without."""
         rng = self._rng
         replicas = len(self._system.nodes)
         if self._system.managers:  # They can replace all replicas but one.
-            lost = ["one"] * (replicas - 1)
+            lost: list[_Node] = ["one"] * (replicas - 1)
         elif replicas > 2:
             lost = self._fill_minority(rng.choice((self._choose_leader(), "one")))
         else:
             return self._restart(self._choose_leader())
-        return _Action("partition", {"groups": [lost, [node, OTHERS]]}, rng.uniform(*OUTAGE))
+        return Injection("partition", {"groups": [lost, [node, OTHERS]]}, rng.uniform(*OUTAGE))
 
     def _choose_leader(self) -> str:
         return self._rng.choice(self._leaders or ["one"])
 
-    def _choose_leader_at(self, moment: _Moment) -> str:
+    def _choose_leader_at(self, moment: Moment) -> str:
         """Return a leading role, or any node during an election, when a role would select none."""
         awaits_leader = moment.trigger == self._leaders
-        for step in self._steps:
-            is_electing = step.start <= moment.time < step.start + step.action.election_time
+        for step in self._chain.steps:
+            is_electing = step.start <= moment.time < step.start + step.injection.election_time
             if is_electing and not awaits_leader:
                 return "one"
         return self._choose_leader()
 
-    def _choose_earlier_node(self, moment: _Moment) -> str:
+    def _choose_earlier_node(self, moment: Moment) -> _Node:
         """Return the target that selects the nodes of an earlier step, most often of the first.
 
         The step must have begun by the time that `moment` follows.
         """
-        labels = []
-        for step in self._steps:
-            if "targets" in step.action.options:
-                labels.append(step.label)
-            if step.label == moment.follows:
+        steps = []
+        for step in self._chain.steps:
+            if "targets" in step.injection.options:
+                steps.append(step)
+            if step is moment.follows and not moment.awaits_end:
                 break
-        if not labels:
+        if not steps:
             return self._victim
-        return f"nodes({self._rng.choice([labels[0], *labels])})"
+        return NodesOf(self._rng.choice([steps[0], *steps]))
 
-    def _fill_minority(self, node: str) -> list[str]:
+    def _fill_minority(self, node: _Node) -> list[_Node]:
         """Return the targets for the largest minority that has `node`."""
         size = (len(self._system.nodes) - 1) // 2
-        return [node] + ["one"] * (size - 1)
-
-    # The entries of the plan
-
-    def _add(self, moment: _Moment, action: _Action) -> None:
-        self._steps.append(_Step(f"{self._name}-{len(self._steps) + 1}", moment, action))
-
-    def _to_faults(self, start: _Moment) -> list[ComponentSpec]:
-        faults = []
-        for step in self._steps:
-            moment = step.moment
-            if not moment.follows:
-                moment = replace(start, delay=start.delay + moment.delay)
-            options: dict[str, Any] = {"label": step.label, **step.action.options}
-            if moment.follows:
-                options["follows"] = moment.follows
-                options["trigger_delay"] = format_ms(moment.delay * self._failover_ms)
-            else:
-                options["at"] = format_ms(moment.delay * self._failover_ms)
-            if moment.trigger:
-                options["trigger"] = list(moment.trigger)
-                options["trigger_timeout"] = self._format(moment.timeout)
-            if step.action.duration:
-                options["duration"] = self._format(step.action.duration)
-            faults.append(ComponentSpec(step.action.kind, options))
-        return faults
-
-    def _format(self, failovers: float) -> str:
-        return format_ms(max(1, failovers * self._failover_ms))
+        return [node, *["one"] * (size - 1)]
