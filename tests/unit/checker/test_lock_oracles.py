@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import permutations, product
+from itertools import combinations, permutations, product
 from random import Random
 from typing import Any, NamedTuple
 
@@ -131,3 +131,24 @@ def test_mutex_checker_agrees_with_brute_force(
                 ops.append(keyed_op(start, start + 1, process, "release", outcome=holder.ending))
         verdict = checker.check(build_history(*ops), UnlimitedBudget()).verdict
         assert (verdict != "invalid") == has_timed_execution(holders, lease, session), holders
+
+
+def test_fencing_tokens_agree_with_brute_force(seeds: Seeds) -> None:
+    checker = MutexChecker(lease=1, fencing=True)  # Each lease ends before its acquire returns.
+    for seed in seeds(200):
+        rng = Random(seed)
+        starts = [rng.randrange(12) for _ in range(rng.randint(2, 4))]
+        grants = [(start, start + rng.randint(1, 6), rng.randrange(6)) for start in starts]
+        ops = [
+            keyed_op(start, end, process, "acquire", result=token)
+            for process, (start, end, token) in enumerate(grants)
+        ]
+        has_order = any(
+            all(
+                token < later_token and start <= later_end
+                for (start, _, token), (_, later_end, later_token) in combinations(order, 2)
+            )
+            for order in permutations(grants)
+        )
+        verdict = checker.check(build_history(*ops), UnlimitedBudget()).verdict
+        assert (verdict == "valid") == has_order, grants

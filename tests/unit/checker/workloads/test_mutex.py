@@ -56,3 +56,24 @@ def test_lock_stuck_after_indeterminate_release_is_unknown() -> None:
         build_history(TWO_ACQUIRES[0], release_op(11, 1, "info"), *rejected), UnlimitedBudget()
     )
     assert result.verdict == "unknown" and "may hold the lock forever" in str(result.message)
+
+
+def test_token_is_only_a_handle_by_default() -> None:
+    later = keyed_op(20, 30, 2, "acquire", result=4)
+    history = build_history(TWO_ACQUIRES[0], release_op(11, 1), later)
+    assert MutexChecker().check(history, UnlimitedBudget()).verdict == "valid"
+
+
+@pytest.mark.parametrize("token", [None, "a7f3"])
+def test_fencing_is_unknown_without_integer_tokens(token: Any) -> None:
+    history = build_history(keyed_op(0, 10, 1, "acquire", result=token))
+    assert MutexChecker(fencing=True).check(history, UnlimitedBudget()).verdict == "unknown"
+
+
+def test_lock_with_a_known_holder_is_not_abandoned() -> None:
+    lost = keyed_op(11, 12, 3, "acquire", outcome="info")
+    rejected = [
+        keyed_op(20 + i, 20.5 + i, 2, "acquire", outcome="fail", error="busy") for i in range(30)
+    ]
+    history = build_history(TWO_ACQUIRES[0], lost, *rejected, release_op(60, 1))
+    assert MutexChecker().check(history, UnlimitedBudget()).verdict == "valid"
