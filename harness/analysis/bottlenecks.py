@@ -220,8 +220,10 @@ class _BottleneckFinder:
         resource, including disks, links and locks, which the busy time of a node does not.
         """
         samples = defaultdict[tuple[str, NodeId], list[Nanos]](list)
+        # The checks between episodes meet a system that is still recovering.
+        last_start = max(request.start for request in self._ledger.select(RunStage.WORKLOAD))
         for request in self._ledger.select(RunStage.SERVICE_CHECK):
-            if request.is_served:
+            if request.is_served and request.start >= last_start:
                 samples[request.operation, _get_server(request)].append(request.end - request.start)
         idle_latencies = {route: median_low(latencies) for route, latencies in samples.items()}
 

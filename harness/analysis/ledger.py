@@ -170,6 +170,19 @@ def find_workload_start(history: History) -> Nanos:
     return next((mark.time for mark in marks if mark.value == RunStage.WORKLOAD), 0)
 
 
+def find_interruptions(history: History) -> list[tuple[Nanos, Nanos]]:
+    """Return the periods in which the workload rested for the checks between two episodes."""
+    interruptions = []
+    start = None
+    for mark in history.observations(STAGE_F):
+        if mark.value == RunStage.SERVICE_CHECK and start is None:
+            start = mark.time
+        elif mark.value == RunStage.WORKLOAD and start is not None:
+            interruptions.append((start, mark.time))
+            start = None
+    return interruptions
+
+
 def list_workload_calls(history: History) -> list[Call]:
     """Return the calls that can show that a run tested anything: all but the service check's."""
     requests = get_ledger(history).select(RunStage.WORKLOAD, RunStage.FINAL_READS)

@@ -8,17 +8,19 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from operator import itemgetter
 from typing import NamedTuple
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
+from weaklink.harness.analysis.ledger import LedgerEntry, find_interruptions, get_ledger
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.served import Outcome
 from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
+from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import find_disturbed_periods, find_fault_intervals
 
 # The requests in progress at either end of a phase change its throughput by about the ratio of
@@ -91,7 +93,8 @@ class PhasedRequests(Struct, frozen=True):
     """The measured part of a run.
 
     Attributes:
-        periods: Consecutive periods, from the end of the start-up to the end of the workload.
+        periods: The periods from the end of the start-up to the end of the workload. They are
+            consecutive, except for the checks between episodes.
         samples: The requests by phase and operation. There is no entry for `RunPhase.ALL`.
         startup: The length of the start-up.
         startup_unserved: The number of unserved requests that were left out with the start-up.
@@ -152,13 +155,15 @@ def split_into_phases(
 
     Args:
         history: The history of the run.
-        time_limit: The plan's time limit.
+        time_limit: The plan's time limit. A run with episodes ends with the last one instead.
         listed_ops: The length of the plan's `ops`, if it has that key.
     """
     ledger = get_ledger(history)
     faults = find_disturbed_periods(history)
     event_limits = (op.time for op in history.observations(EVENT_LIMIT_F))
-    end = min([ledger.workload_start + time_limit, *event_limits])
+    episodes = find_episodes(history)
+    planned_end = episodes[-1].end if episodes else ledger.workload_start + time_limit
+    end = min([planned_end, *event_limits])
     if faults:  # After a slow start-up, faults and clients continue beyond the time limit.
         end = max(end, faults[-1][0])
         faults += [(fault.start, fault.end) for fault in find_fault_intervals(history)]
@@ -177,6 +182,7 @@ def split_into_phases(
     first_served = min((request.end for request in requests if request.is_served), default=0)
     start = min([first_served, *(fault_start for fault_start, _ in faults)])
     periods = _divide_time(start, min(end, last_activity), faults)
+    periods = _remove_interruptions(periods, find_interruptions(history))
     if periods:
         return _assign_requests(requests, periods, ledger.workload_start)
     if start >= end:
@@ -208,6 +214,21 @@ def _divide_time(
         else:
             merged.append(period)
     return merged
+
+
+def _remove_interruptions(
+    periods: Iterable[PhasePeriod], interruptions: Sequence[tuple[Nanos, Nanos]]
+) -> list[PhasePeriod]:
+    """Return the parts of `periods` in which the workload ran. Both lists are in time order."""
+    parts = []
+    for phase, start, end in periods:
+        index = bisect_right(interruptions, start, key=itemgetter(1))
+        while index < len(interruptions) and interruptions[index][0] < end:
+            parts.append(PhasePeriod(phase, start, interruptions[index][0]))
+            start = interruptions[index][1]
+            index += 1
+        parts.append(PhasePeriod(phase, start, end))
+    return [part for part in parts if part.start < part.end]
 
 
 def _assign_requests(

@@ -5,12 +5,13 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from weaklink.harness.analysis.ledger import get_ledger
+from weaklink.harness.analysis.ledger import find_interruptions, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_local
 from weaklink.harness.contracts.driver import PROMPT_RESPONSE
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
+from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 
@@ -22,6 +23,7 @@ class TimeUse(Struct, frozen=True):
         fault_free_s: The rest of the workload, or all of it if no fault was applied.
         start_s: Starting the cluster, until it served a request.
         recovery_s: The final healing, the recovery, the final reads and the replicas' dumps.
+            It includes the checks after each episode.
         teardown_s: Stopping the cluster, and saving the history.
         checking_s: Checking the history.
         other_s: Stalls of the controller. In a search, also all time outside the finished runs.
@@ -82,6 +84,18 @@ def divide_run_clock(
     start = min((r.end for r in served if not is_local(r.call.invoke)), default=None)
     if start is None:
         return TimeUse(start_s=end / SECOND)
+
+    if find_episodes(history):
+        workload_end = max(request.end for request in ledger.select(RunStage.WORKLOAD))
+        checks = sum(
+            max(0, min(check_end, workload_end) - max(check_start, start))
+            for check_start, check_end in find_interruptions(history)
+        )
+        return TimeUse(
+            start_s=start / SECOND,
+            faults_s=(workload_end - start - checks) / SECOND,
+            recovery_s=(end - workload_end + checks) / SECOND,
+        )
 
     if ledger.workload_start:
         time_limit += ledger.workload_start

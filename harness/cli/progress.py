@@ -6,8 +6,10 @@ import io
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TextIO
+
+from msgspec import ValidationError, convert
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
@@ -16,6 +18,7 @@ from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.nemesis.catalog import find_fault_kind, get_fault_name
+from weaklink.nemesis.recorded.episodes import EPISODE_END_F, EPISODE_START_F, EpisodeStart
 
 if TYPE_CHECKING:
     from weaklink.harness.contracts.driver import DriverStatus
@@ -49,6 +52,8 @@ class RunProgress:
         self._next_index = 0
         self._workload_start: Nanos = 0
         self._stage: str = RunStage.WORKLOAD
+        self._episode: EpisodeStart | None = None
+        self._is_in_episode = False
         self._nemesis_ops = NemesisPairing()
         self._active_faults: dict[tuple[str, str], str] = {}
 
@@ -61,9 +66,17 @@ class RunProgress:
                 self.counts[op.type] += 1
             elif op.f == STAGE_F and not op.is_client:
                 self._stage = op.value
-                if op.value == RunStage.WORKLOAD:
+                if op.value == RunStage.WORKLOAD and self._episode is None:
                     self._workload_start = op.time
+            elif op.f in (EPISODE_START_F, EPISODE_END_F) and not op.is_client:
+                self._track_episode(op)
         self._next_index = len(ops)
+
+    def _track_episode(self, op: Op) -> None:
+        self._is_in_episode = op.f == EPISODE_START_F
+        if self._is_in_episode:
+            with suppress(ValidationError):  # A guest's history is untrusted.
+                self._episode = convert(op.value, EpisodeStart)
 
     def _track_fault(self, op: Op) -> None:
         """Update the displayed set of active faults from the nemesis operation `op`.
@@ -108,14 +121,25 @@ class RunProgress:
         return f"{done:,} ops ({outcomes})"
 
     def format_time_left(self, now: Nanos, total: Nanos) -> str:
-        """Format the remaining time as "8 s left", or say what the run does after its limit."""
+        """Format the remaining time as "8 s left", or say what else the run is doing."""
+        if self._episode and self._is_in_episode:
+            episode = self._episode
+            return sanitize_line(f"{episode.position}: {episode.name} {episode.target}")
         if self._stage in (RunStage.BASELINE, RunStage.SERVICE_CHECK):
             return "checking the service"
-        if remaining := seconds_left(now - self._workload_start, total):
+        if not self._episode and (remaining := seconds_left(now - self._workload_start, total)):
             return f"{remaining} s left"
         if self._nemesis_ops.pending:
             return "waiting for faults to end"
         return "final reads and checks"
+
+    def estimate_elapsed(self, now: Nanos, total: Nanos) -> Nanos:
+        """Return how much of `total` has passed. A run also lasts until its last episode."""
+        elapsed = min(now, total)
+        if self._episode is None:
+            return elapsed
+        finished = self._episode.number - 1 if self._is_in_episode else self._episode.number
+        return min(elapsed, total * finished // max(self._episode.total, 1))
 
 
 def show_run_progress(
@@ -206,7 +230,7 @@ class RunProgressBar:
         self._progress.update(ops)
         remaining = self._progress.format_time_left(status.now, self._total)
         text = f"{self._progress.counts_text}  faults: {self._progress.faults_text}  {remaining}"
-        done = min(status.now, self._total)
+        done = self._progress.estimate_elapsed(status.now, self._total)
         self._display.update(self._task, completed=done, status=text, refresh=True)
 
 

@@ -170,11 +170,12 @@ def attribute_verdict(
             HARNESS, "Two of Weaklink's own checks disagree. Please report it."
         )
 
-    crash_time = find_crash_time(outcome.findings)
+    # Later faults cannot have caused the failure.
+    until = anomaly.window[1] if anomaly and anomaly.verified else find_crash_time(outcome.findings)
     applied_faults = {
         event.type
         for event in nemesis_events(history)
-        if event.state == "installed" and (crash_time is None or event.invoked_at <= crash_time)
+        if event.state == "installed" and (until is None or event.invoked_at <= until)
     }
     if (
         check_name == "node-crashes"

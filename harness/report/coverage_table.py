@@ -24,7 +24,7 @@ from weaklink.nemesis.recorded.episodes import (
 )
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
-MAX_BRIEF_ROWS = 16
+MAX_BRIEF_ROWS = 24
 MAX_BRIEF_OPERATIONS = 5  # With more, a brief table has one column for all.
 MAX_BRIEF_NODES_WIDTH = 60
 _LEFT_ALIGNED = frozenset({"episode", "fault", "failover", "replicas", "nodes"})

@@ -39,6 +39,7 @@ from weaklink.nemesis.catalog import (
     FaultScope,
     get_fault_type,
 )
+from weaklink.nemesis.recorded.episodes import find_episode_at, find_episodes
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     NemesisEvent,
@@ -95,7 +96,7 @@ def collect_evidence(
         },
         recovery=str(availability.get("evidence") or ""),
         recovery_ns=availability.get("recovery_ns"),
-        longest_outage=str(measured.get("longest_outage") or ""),
+        longest_outage=_describe_longest_outage(history, measured),
         longest_outage_ns=measured.get("longest_ns"),
         unserved=availability.get("unserved", {}),
         warnings={
@@ -107,6 +108,15 @@ def collect_evidence(
         disabled=find_disabled_checks(plan, {name: check.data for name, check in outcomes.items()}),
         gaps=tuple(gap for outcome in outcomes.values() for gap in outcome.gaps),
     )
+
+
+def _describe_longest_outage(history: History, availability: Mapping[str, Any]) -> str:
+    text = str(availability.get("longest_outage") or "")
+    if not (text and availability.get("longest_ns")):
+        return text
+    middle = availability.get("longest_from_ns", 0) + availability["longest_ns"] // 2
+    episode = find_episode_at(find_episodes(history), middle)
+    return f"{text} ({episode.title})" if episode else text
 
 
 def find_tasks_by_package(plan: Plan) -> dict[str, str]:

@@ -24,6 +24,7 @@ from weaklink.harness.report.fault_table import format_evidence
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 from weaklink.nemesis.catalog import find_fault_kind
+from weaklink.nemesis.recorded.episodes import describe_episode_at, find_episodes
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     NemesisEvent,
@@ -109,6 +110,7 @@ def describe_faults_near_violation(
 
     Returns:
         The lines, or none if the run has no faults, no violation, or one without a time.
+            If such a run has episodes, the lines show its last one.
     """
     violated = [
         name
@@ -123,24 +125,50 @@ def describe_faults_near_violation(
     calls = index_calls(history, indexes) if anomaly else {}
     time = find_failure_time(anomaly, calls, check.findings, check.log_excerpts)
     all_faults = list_faults_until(history, history.end_time)
-    if time is None or not all_faults:
+    if not all_faults:
         return ()
+    if time is None:
+        return _describe_last_episode(history, all_faults)
 
     moments = _list_failure_moments(anomaly, calls, time)
     nearest = select_nearest_faults(list_faults_until(history, time), moments)
-    rows = []
-    for fault in nearest:
-        end = "the end" if fault.end is None else format_time(fault.end)
-        description = shorten(fault.description, MAX_DESCRIPTION_WIDTH, placeholder=" ...")
-        rows.append((f"{format_time(fault.start)} to {end}", description))
     text = "the anomaly is observed" if anomaly else "the violation begins"
+    if episode := describe_episode_at(history, time):
+        text += f" {sanitize_line(episode)}"
     if not nearest:
         text += ", before any fault"
     elif idle_time := _measure_time_without_faults(all_faults, time):
         text += f", {format_time(idle_time)} after the last fault ended"
     if anomaly and is_in_service_check(history, time):
-        text += ", in the service check that follows the workload"
-    if omitted := len(all_faults) - len(nearest):
+        text += (
+            ", in a service check"
+            if episode
+            else ", in the service check that follows the workload"
+        )
+    return _format_timeline(nearest, len(all_faults), time, text)
+
+
+def _describe_last_episode(history: History, faults: Sequence[ReportedFault]) -> tuple[str, ...]:
+    """Return the timeline of a run's last episode. A run stops at one that leaves damage."""
+    episodes = find_episodes(history)
+    if not episodes:
+        return ()
+    last = episodes[-1]
+    shown = [fault for fault in faults if fault.start >= last.start][-MAX_NEARBY_FAULTS:]
+    text = f"the run ends with {sanitize_line(last.title)}"
+    return _format_timeline(shown, len(faults), last.end, text)
+
+
+def _format_timeline(
+    faults: Sequence[ReportedFault], total: int, time: Nanos, text: str
+) -> tuple[str, ...]:
+    """Return a line for each of `faults`, which are some of `total`, and one for a last event."""
+    rows = []
+    for fault in faults:
+        end = "the end" if fault.end is None else format_time(fault.end)
+        description = shorten(fault.description, MAX_DESCRIPTION_WIDTH, placeholder=" ...")
+        rows.append((f"{format_time(fault.start)} to {end}", description))
+    if omitted := total - len(faults):
         text += f" ({pluralize(omitted, 'fault')} not shown)"
     rows.append((format_time(time), text))
     width = max(len(period) for period, _ in rows)

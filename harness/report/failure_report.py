@@ -40,6 +40,7 @@ from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
+from weaklink.harness.report.coverage_table import format_coverage
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.failure_faults import (
@@ -92,6 +93,7 @@ from weaklink.harness.store.run_result import (
     primary_failures,
 )
 from weaklink.nemesis.catalog import NodeEffect
+from weaklink.nemesis.recorded.episodes import describe_episode_at
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     find_fault_intervals,
@@ -181,6 +183,7 @@ class FailureReport(Struct, frozen=True):
     plan: str
     shrinking: ShrinkSummary | None = None
     cause: str = ""
+    episode: str = ""
     plot: str = ""
     other_failures: tuple[str, ...] = ()
     operations: tuple[ReportedOperation, ...] = ()
@@ -236,6 +239,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     failure_time = find_failure_time(anomaly, calls, findings, excerpts)
     if failure_time is None:
         failure_time = history.end_time
+    is_violation = bool(failures) and failures[check].verdict == Verdict.INVALID
 
     faults = find_fault_intervals(history)
     recording = _load_failure_recording(run.directory, failures)
@@ -276,8 +280,9 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
             cause = f"{cause} {own_statements}"
         if anomaly and is_in_service_check(history, failure_time):
             remark = (
-                "The anomaly is among the requests of the service check, which follows the "
-                "workload and passes if they are served."
+                "The anomaly is among the requests of the service check, which follows "
+                f"{'each episode' if plan.has_episodes else 'the workload'} and passes if they "
+                "are served."
             )
             attribution = replace(attribution, reason=f"{attribution.reason} {remark}")
 
@@ -289,6 +294,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
         driver=run.system.driver,
         attribution=attribution,
         cause=cause,
+        episode=sanitize_line(describe_episode_at(history, failure_time)) if is_violation else "",
         reproduce=run.command or shlex.join(["weaklink", "replay", str(run.directory)]),
         plan=plan_text,
         plot=plot_path.with_suffix(".png").relative_to(run.directory).as_posix()
@@ -662,10 +668,15 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
 
     is_unpacked = (run_dir / BUNDLE_FILE).exists()
     can_be_packed = (run_dir / GUEST_RECORDING_FILE).exists() and not is_unpacked
+    evidence = describe_evidence(report.evidence, brief=True) if report.evidence else {}
+    coverage = format_coverage(report.evidence.coverage) if report.evidence else []
+    if coverage:
+        evidence.pop("faults", None)  # The table has them.
     text = _load_markdown_template().render(
         report=report,
         sections=_render_sections(run_dir, report.sections),
-        evidence=describe_evidence(report.evidence, brief=True) if report.evidence else {},
+        evidence=evidence,
+        coverage="\n".join(coverage),
         shrunk_command=shrunk_command,
         guest_run=shlex.quote(str(run_dir)) if can_be_packed else "",
         has_links=has_links,

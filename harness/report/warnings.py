@@ -14,6 +14,7 @@ from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.client.served import Outcome
 from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.contracts.system import SystemCapabilities
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
 from weaklink.harness.history.formatting import READ_OPS
@@ -256,8 +257,11 @@ def warn_weak_reads(
 
 def _mixes_reads_and_writes(plan: Plan, history: History) -> bool:
     """Return whether clients sent both reads and other operations before the final reads."""
-    calls = history.calls[: plan.listed_op_count]
-    names = {call.invoke.f for call in calls if call.invoke.time < plan.time_limit}
+    if plan.has_episodes:
+        names = {request.call.invoke.f for request in get_ledger(history).select(RunStage.WORKLOAD)}
+    else:
+        calls = history.calls[: plan.listed_op_count]
+        names = {call.invoke.f for call in calls if call.invoke.time < plan.time_limit}
     return bool(names.intersection(READ_OPS) and names.difference(READ_OPS))
 
 

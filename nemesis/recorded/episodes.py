@@ -118,8 +118,23 @@ def find_episodes(history: History) -> list[RecordedEpisode]:
 
 
 def find_episode_at(episodes: Sequence[RecordedEpisode], time: Nanos) -> RecordedEpisode | None:
-    """Return the episode that was in progress at `time`, if any."""
-    return next((episode for episode in episodes if episode.start <= time <= episode.end), None)
+    """Return the episode that was in progress at `time`, if any.
+
+    One that never ended also has all later times, because a node can fail after the last entry.
+    """
+    for episode in episodes:
+        if episode.start <= time and (time <= episode.end or episode.outcome is None):
+            return episode
+    return None
+
+
+def describe_episode_at(history: History, time: Nanos) -> str:
+    """Return a phrase such as "in episode 7 of 24: isolate n2", or "" before any episode."""
+    episodes = find_episodes(history)
+    if episode := find_episode_at(episodes, time):
+        return f"in {episode.title}"
+    earlier = [episode for episode in episodes if episode.end < time]
+    return f"after {earlier[-1].title}" if earlier else ""
 
 
 def _read_records(history: History, f: str, struct: type[_RecordT]) -> list[tuple[Nanos, _RecordT]]:

@@ -35,6 +35,7 @@ from weaklink.nemesis.recorded.imported import (
 )
 
 EPOCH_KIND = "epoch"  # Not a fault: an interval with a given leader, or head and tail.
+EPISODE_KIND = "episode"  # Nor is this, which only plots use.
 LEADING_ROLES = ("leader", "head", "tail")  # The roles that an epoch's label names.
 # The roles of replicas. Managers are excluded.
 NODE_ROLES = frozenset({*LEADING_ROLES, "middle", "follower", "candidate", "spare"})
@@ -628,9 +629,9 @@ def find_fault_and_epoch_intervals(history: History) -> list[FaultInterval]:
     return [*find_fault_intervals(history, for_display=True), *find_epoch_intervals(history)]
 
 
-def exclude_epochs(intervals: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """Return only the intervals of real faults, without those of leadership epochs."""
-    return [interval for interval in intervals if interval.kind != EPOCH_KIND]
+def select_faults(intervals: Sequence[FaultInterval]) -> list[FaultInterval]:
+    """Return only the intervals of real faults, without those of epochs and episodes."""
+    return [interval for interval in intervals if interval.kind not in (EPOCH_KIND, EPISODE_KIND)]
 
 
 def format_fault_context(
@@ -660,7 +661,7 @@ def format_fault_context(
         Text to append to a sentence, or "" if there is no such event.
     """
     overlapping = [
-        fault for fault in exclude_epochs(intervals) if fault.onset <= end and fault.end >= start
+        fault for fault in select_faults(intervals) if fault.onset <= end and fault.end >= start
     ]
     fault = max(overlapping, key=lambda fault: (node in fault.nodes, fault.start), default=None)
     since = start if since is None else since
@@ -701,7 +702,7 @@ def format_faults_around_ack(
     Returns:
         The text to append to a sentence (or ""), and the start of the next fault (or None).
     """
-    faults = exclude_epochs(intervals)
+    faults = select_faults(intervals)
     active = [fault for fault in faults if fault.start <= time <= fault.end]
     fault = max(active, key=lambda fault: (node in fault.nodes, fault.start), default=None)
     later = [fault for fault in faults if fault.start > time]

@@ -11,6 +11,7 @@ from weaklink.harness.contracts.checker import (
     Anomaly,
     CheckResult,
     PartialLinearization,
+    Verdict,
     format_log_excerpts,
 )
 from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
@@ -29,6 +30,7 @@ from weaklink.harness.report.proof_steps import (
     name_anomaly_ops,
 )
 from weaklink.harness.store.recording_focus import find_stuck_time
+from weaklink.nemesis.recorded.episodes import describe_episode_at
 
 MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.
 
@@ -108,6 +110,7 @@ class AnomalyView(Struct, frozen=True):
         event_labels: The text of each event in the proof, by its index.
         graph: The HTML of a transaction graph, which replaces `cycle`, or "".
         remedy: What the user can do about an unknown verdict or an error, or "".
+        episode: A phrase that names the episode in which a violation appeared, or "".
     """
 
     anomaly: PageAnomaly
@@ -118,6 +121,7 @@ class AnomalyView(Struct, frozen=True):
     cycle: Sequence[CycleStep] = ()
     graph: str = ""
     remedy: str = ""
+    episode: str = ""
 
 
 def build_anomaly_view(
@@ -158,6 +162,7 @@ def build_anomaly_view(
         page_anomaly,
         sanitize_line(anomaly.description),
         notes=_list_notes(anomaly, indices),
+        episode=sanitize_line(describe_episode_at(history, page_anomaly.time)),
         op_labels=op_labels,
         event_labels={index: item.label for index, item in items.items() if index not in calls},
         cycle=cycle,
@@ -190,11 +195,14 @@ def build_failure_view(
         stuck_at=find_stuck_time(result.findings[0], history) if result.findings else None,
         node=sanitize_line(node) if isinstance(node, str) else "",
     )
+    episode = ""
+    if result.verdict == Verdict.INVALID:
+        episode = sanitize_line(describe_episode_at(history, anomaly.time))
     lines = [result.message or title, *format_log_excerpts(result.log_excerpts, result.message)]
     notes = []
     if not isinstance(time, int):
         notes.append("This has no recorded time, so it is shown at the end.")
-    return AnomalyView(anomaly, "\n".join(lines), notes, remedy=remedy)
+    return AnomalyView(anomaly, "\n".join(lines), notes, remedy=remedy, episode=episode)
 
 
 def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:

@@ -42,6 +42,7 @@ from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.report.plots.swimlanes import build_marks, list_observations
 from weaklink.harness.store.node_logs import LogLine
 from weaklink.harness.store.recording import Recording
+from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events
 
 MAX_OPS = 1_500  # Besides those of the anomalies.
@@ -80,6 +81,14 @@ class PageFault(Struct, frozen=True):
     color: str
 
 
+class PageEpisode(Struct, frozen=True):
+    """An episode, including the checks that follow its faults."""
+
+    label: str
+    start: Nanos
+    end: Nanos
+
+
 class PageMark(Struct, frozen=True):
     """An event without a duration, such as a watch notification.
 
@@ -116,6 +125,7 @@ class PageData(Struct, frozen=True):
     anomalies: Sequence[PageAnomaly]
     ops: list[PageOperation]
     op_gaps: list[tuple[Nanos, Nanos]]
+    episodes: list[PageEpisode]
     faults: list[PageFault]
     periods: list[NodePeriod]
     marks: list[PageMark]
@@ -204,6 +214,9 @@ def build_page_data(
     periods = find_node_periods(nodes, role_reports, conditions, end)
     periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
     faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
+    episodes = limiter.select(
+        find_episodes(history), MAX_FAULTS, "episodes", lambda item: (item.start, item.end)
+    )
     node_marks = list(_mark_node_events(observations, nodes))
     lanes = [*map(sanitize_line, nodes), *(mark.lane for mark in node_marks)]
     marks = [*node_marks, *_mark_client_events(observations, all_calls)]
@@ -216,6 +229,10 @@ def build_page_data(
         anomalies=anomalies,
         ops=[_build_operation(calls[index], end) for index in sorted(indices)],
         op_gaps=_find_op_gaps(all_calls, indices),
+        episodes=[
+            PageEpisode(sanitize_line(item.title), item.start, item.end if item.outcome else end)
+            for item in episodes
+        ],
         faults=_build_faults(history, faults),
         periods=periods,
         marks=marks,

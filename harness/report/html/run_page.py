@@ -63,6 +63,7 @@ from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.store.recording import RECORDING_FILE
 from weaklink.harness.store.run_directory import safe_read_bytes, write_atomic
 from weaklink.harness.store.run_result import CheckOutcome, describe_outcome, primary_failures
+from weaklink.nemesis.recorded.episodes import find_episodes
 
 PAGE_FILE = "report.html"
 VIEWER_DIR = Path(__file__).parents[1] / "viewer"
@@ -297,6 +298,7 @@ def _list_run_facts(run: ReportedRun) -> list[tuple[str, str]]:
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(faults)) or "none"),
+        *([("episodes", f"{len(find_episodes(history)):,}")] if plan.has_episodes else []),
         ("operations", f"{len(history.calls):,}"),
         *count_observations(list_observations(history.ops)),
         ("run duration", format_duration(history.end_time)),

@@ -65,7 +65,12 @@ from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
 from weaklink.harness.report.proof_text import format_violated_level
 from weaklink.harness.store.run_result import capitalize_sentence
 from weaklink.nemesis.catalog import PAUSE
-from weaklink.nemesis.recorded.intervals import EPOCH_KIND, FaultInterval, exclude_epochs
+from weaklink.nemesis.recorded.intervals import (
+    EPISODE_KIND,
+    EPOCH_KIND,
+    FaultInterval,
+    select_faults,
+)
 
 WIDTH = 1008.0  # In points; 1400 pixels.
 MAX_OPS_WITHOUT_CYCLE = 26  # A cycle is always drawn with all its operations.
@@ -75,6 +80,7 @@ _LANES_LEFT = 118.0
 _LANES_RIGHT = 590.0  # If a cycle is drawn next to them.
 _CYCLE_LEFT = 624.0
 _MAX_FAULTS = 6
+_MAX_EPISODES = 3
 _MAX_EPOCHS = 3
 _LOG_ENTRY_WIDTH = 280.0
 _TITLE_FONT = Font(15, weight="bold")
@@ -264,11 +270,13 @@ class _AnomalyTimeline:
         self._scale = build_time_scale([self._start, *self._ticks, self._end], _LANES_LEFT, right)
 
         visible = panels.select_overlapping(bands, self._start, self._end)
-        faults = exclude_epochs(visible)
+        faults = select_faults(visible)
         self._faults = _select_nearest(faults, self._ticks, _MAX_FAULTS)
         self._omitted_fault_count = len(faults) - len(self._faults)
         epochs = [band for band in visible if band.kind == EPOCH_KIND]
         self._epochs = _select_nearest(epochs, self._ticks, _MAX_EPOCHS)
+        episodes = [band for band in visible if band.kind == EPISODE_KIND]
+        self._episodes = _select_nearest(episodes, self._ticks, _MAX_EPISODES)
 
     def draw(self, sketch: Sketch, top: float) -> float:
         """Add the lanes and the time axis to a sketch, and return where they end."""
@@ -283,7 +291,11 @@ class _AnomalyTimeline:
 
         context = [
             Lane(name, "", [self._build_band_interval(band) for band in bands])
-            for name, bands in (("roles", self._epochs), ("faults", self._faults))
+            for name, bands in (
+                ("episodes", self._episodes),
+                ("roles", self._epochs),
+                ("faults", self._faults),
+            )
             if bands
         ]
         area = Area(_LANES_LEFT, top, self._right, top)

@@ -18,7 +18,7 @@ from weaklink.harness.report.plots.palette import OUTCOME_COLORS
 from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.report.plots.svg import Point
 from weaklink.harness.report.plots.time_chart import RIGHT, ChartPanel, TimeChart
-from weaklink.nemesis.recorded.intervals import FaultInterval, exclude_epochs
+from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 
 MAX_POINTS = 20_000
 MAX_OUTAGES = 12
@@ -81,7 +81,7 @@ def plot_latency(
     heights = [170.0 if len(all_series) < 3 else 130.0] * max(len(all_series), 1)
 
     chart = TimeChart("Latency", note, faults, (0, find_activity_end(history)), heights, legend)
-    fault_stalls = find_fault_impacts(history, exclude_epochs(faults))
+    fault_stalls = find_fault_impacts(history, select_faults(faults))
     dot_size = 2.4 if shown_count > _MAX_LARGE_POINTS else 3.4
     for panel, series, sample in zip(chart.panels, all_series, samples, strict=False):
         outages = select_outages(fault_stalls, series.f)

@@ -16,7 +16,14 @@ from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
 from weaklink.harness.report.plots.palette import MUTED_COLOR, get_fault_color
 from weaklink.nemesis.catalog import MEMBERSHIP
 from weaklink.nemesis.recorded import intervals as fault_intervals
-from weaklink.nemesis.recorded.intervals import FaultInterval, NemesisEvent, exclude_epochs
+from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episodes
+from weaklink.nemesis.recorded.intervals import (
+    EPISODE_KIND,
+    EPOCH_KIND,
+    FaultInterval,
+    NemesisEvent,
+    select_faults,
+)
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -91,21 +98,45 @@ def list_fault_bands(history: History) -> list[FaultInterval]:
 
 
 def list_background_bands(history: History) -> list[FaultInterval]:
-    """Return the intervals to show in a plot's background: faults, then the cluster's epochs.
+    """Return the intervals to show in a plot's background: episodes, faults and epochs.
 
     An epoch is a period with one leader or configuration.
     """
-    return [*list_fault_bands(history), *fault_intervals.find_epoch_intervals(history)]
+    return [
+        *map(_make_episode_band, find_episodes(history)),
+        *list_fault_bands(history),
+        *fault_intervals.find_epoch_intervals(history),
+    ]
+
+
+def _make_episode_band(episode: RecordedEpisode) -> FaultInterval:
+    number = episode.header.number
+    return FaultInterval(
+        EPISODE_KIND,
+        "",
+        sanitize_line(episode.title),
+        episode.start,
+        episode.end,
+        ended=episode.outcome is not None,
+        short_labels=(
+            f"{number}: {episode.label}",
+            f"{number}: {episode.header.name}",
+            f"{number}",
+        ),
+    )
 
 
 def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
     """Arrange fault intervals in rows, so that no two in a row overlap in time.
 
-    Faults of different kinds, or from different nemesis packages, never share a row.
+    Faults of different kinds, or from different nemesis packages, never share a row, unless they
+    belong to episodes. Those have dozens of packages, of which only a few are active at once.
     """
+    has_episodes = any(band.kind == EPISODE_KIND for band in bands)
     by_kind: dict[tuple[str, str], list[list[FaultInterval]]] = {}
     for band in bands:
-        kind_rows = by_kind.setdefault((band.kind, band.package), [])
+        shares_rows = has_episodes and band.kind not in (EPISODE_KIND, EPOCH_KIND)
+        kind_rows = by_kind.setdefault(("", "") if shares_rows else (band.kind, band.package), [])
         row = next((candidate for candidate in kind_rows if candidate[-1].end <= band.start), None)
         if row is None:
             kind_rows.append([band])
@@ -125,7 +156,7 @@ def merge_bands(bands: Sequence[FaultInterval]) -> list[FaultInterval]:
     """Merge overlapping faults of the same kind, so that their shading does not add up."""
     merged: list[FaultInterval] = []
     last_index_by_kind: dict[str, int] = {}
-    for band in sorted(exclude_epochs(bands), key=lambda b: (b.start, b.end)):
+    for band in sorted(select_faults(bands), key=lambda b: (b.start, b.end)):
         i = last_index_by_kind.get(band.kind)
         if i is not None and band.start <= merged[i].end:
             last = merged[i]
@@ -229,7 +260,7 @@ def draw_fault_shading(
         axes.add_artist(
             _make_rectangle(x0, top, x1 - x0, bottom - top, get_fault_color(band.kind), alpha=0.30)
         )
-    for band in exclude_epochs(bands):
+    for band in select_faults(bands):
         x0, x1 = compute_x_range(band, time_to_x, *x_range)
         for x in (x0, x1):
             if x_range[0] < x < x_range[1]:

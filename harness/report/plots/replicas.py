@@ -34,7 +34,12 @@ from weaklink.harness.report.plots.palette import (
     TEXT_COLOR,
 )
 from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
-from weaklink.nemesis.recorded.intervals import EPOCH_KIND, FaultInterval, exclude_epochs
+from weaklink.nemesis.recorded.intervals import (
+    EPISODE_KIND,
+    EPOCH_KIND,
+    FaultInterval,
+    select_faults,
+)
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -117,7 +122,7 @@ def plot_elements(
 ) -> None:
     """Plot a lane for each replica, with a line for each element, as SVG and optionally PNG."""
     times = [time for replica in replicas.values() for time in replica.present + replica.missing]
-    times += [fault.start for fault in exclude_epochs(faults)]
+    times += [fault.start for fault in select_faults(faults)]
     end = round(max(times) * 1.03) + 1
     faults = panels.select_overlapping(faults, 0, end)
     fault_rows = _pack_by_kind(faults)
@@ -144,7 +149,7 @@ def plot_elements(
         panels.draw_fault_strips(axes, fault_rows, time_to_x, _LEFT, _RIGHT, _HEADER_HEIGHT)
         for index, (band, *_) in enumerate(fault_rows):
             y = _HEADER_HEIGHT + (index + 0.5) * panels.STRIP_HEIGHT
-            kind = "roles" if band.kind == EPOCH_KIND else sanitize_line(band.kind)
+            kind = _name_row(band, has_episodes=_has_episodes(faults))
             axes.text(_MARGIN, y, kind, color=MUTED_COLOR, va="center")
         panels.draw_fault_shading(axes, faults, time_to_x, (_LEFT, _RIGHT), (top, bottom))
         for lane, (present, missing) in enumerate(replicas.values()):
@@ -166,8 +171,22 @@ def plot_elements(
         save_figure(figure, path, png=png)
 
 
+def _has_episodes(bands: Sequence[FaultInterval]) -> bool:
+    return any(band.kind == EPISODE_KIND for band in bands)
+
+
+def _name_row(first: FaultInterval, *, has_episodes: bool) -> str:
+    names = {EPOCH_KIND: "roles", EPISODE_KIND: "episodes"}
+    return names.get(first.kind, "faults" if has_episodes else sanitize_line(first.kind))
+
+
 def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
-    """Put faults into rows of one kind each, so that a bar too short for a label has a name."""
+    """Put faults into rows of one kind each, so that a bar too short for a label has a name.
+
+    The faults of episodes share their rows, because the episodes name them.
+    """
+    if _has_episodes(faults):
+        return panels.pack_into_rows(faults)
     rows = []
     for kind in dict.fromkeys(fault.kind for fault in faults):
         same_kind = [fault for fault in faults if fault.kind == kind]

@@ -12,7 +12,7 @@ from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
 from weaklink.harness.report.plots.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
 from weaklink.harness.report.plots.svg import Point, SvgDrawing
-from weaklink.nemesis.recorded.intervals import FaultInterval, exclude_epochs
+from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 
 WIDTH = 1008.0  # All lengths are in points.
 LEFT = 70.0
@@ -127,7 +127,7 @@ class TimeChart(SvgDrawing):
             left, right = panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT)
             color = get_fault_color(band.kind)
             self.add_rectangle((left, panel.top), (right, panel.bottom), color, 0.3)
-        for band in exclude_epochs(faults):
+        for band in select_faults(faults):
             for x in panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT):
                 self.add_line((x, panel.top), (x, panel.bottom), get_fault_color(band.kind), 0.8)
 

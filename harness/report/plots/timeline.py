@@ -7,7 +7,7 @@ from pathlib import Path
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import Anomaly
-from weaklink.harness.history.formatting import format_client, format_time, pluralize
+from weaklink.harness.history.formatting import format_client, format_time, pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
@@ -23,6 +23,7 @@ from weaklink.harness.report.plots.swimlanes import (
     list_observations,
 )
 from weaklink.harness.report.plots.time_chart import TimeChart
+from weaklink.nemesis.recorded.episodes import describe_episode_at
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 MAX_OPS = 20_000
@@ -93,7 +94,8 @@ def plot_timeline(
     _draw_bars(chart, shown_calls, y_by_process, history.end_time, 0.72 * lane_height)
     _draw_marks(chart, visible_marks, y_by_process)
     if first_error is not None:
-        _mark_first_error(chart, first_error.invoke.time)
+        episode = describe_episode_at(history, first_error.end_time)
+        _mark_first_error(chart, first_error.invoke.time, sanitize_line(episode))
     chart.save(path)
 
 
@@ -167,8 +169,9 @@ def _draw_marks(
             chart.add_lines([((x, y - 4), (x, y + 4)) for x, y in centers], color, 1.2)
 
 
-def _mark_first_error(chart: TimeChart, time: Nanos) -> None:
+def _mark_first_error(chart: TimeChart, time: Nanos, episode: str) -> None:
     (panel,) = chart.panels
     x = chart.time_to_x(time)
     chart.add_line((x, panel.top), (x, panel.bottom), RED, 1.4)
-    chart.draw_callout((x + 4, panel.bottom - 8), f"first error, {format_time(time)}", RED)
+    text = ", ".join(filter(None, ["first error", format_time(time), episode]))
+    chart.draw_callout((x + 4, panel.bottom - 8), text, RED)

@@ -26,7 +26,8 @@ function drawTimeline(container, scene, view) {
     (fault) => fault.requested <= view[1] && fault.end >= view[0],
   );
   const faultRows = packIntoRows(faults);
-  const top = AXIS_HEIGHT + Math.max(faultRows.length, 1) * FAULT_ROW_HEIGHT;
+  const faultsTop = AXIS_HEIGHT + (scene.run.data.episodes.length ? FAULT_ROW_HEIGHT : 0);
+  const top = faultsTop + Math.max(faultRows.length, 1) * FAULT_ROW_HEIGHT;
   const preferredHeight = 0.86 * parseFloat(getComputedStyle(container).maxHeight);
   const { lanes, bottom } = layOutLanes(scene, top, preferredHeight);
   const height = bottom + 2;
@@ -43,7 +44,8 @@ function drawTimeline(container, scene, view) {
   const drawing = { scene, shapes, labels, lanes, view, x, left, right, height };
 
   drawAxis(drawing);
-  drawFaults(drawing, faultRows);
+  drawEpisodes(drawing);
+  drawFaults(drawing, faultRows, faultsTop);
   if (scene.anomaly?.duration) {
     const { time, duration } = scene.anomaly;
     drawInterval(
@@ -115,16 +117,29 @@ function drawAxis({ scene, shapes, labels, view, x, left, right, height }) {
   }
 }
 
+/** @param {Drawing} drawing */
+function drawEpisodes(drawing) {
+  const { scene, labels, left } = drawing;
+  const { episodes } = scene.run.data;
+  if (episodes.length) labels.place("episodes", 0, AXIS_HEIGHT + 8, [0, left], "soft");
+  for (const episode of episodes) {
+    const attributes = { class: "episode", y: AXIS_HEIGHT, height: 16, rx: 3 };
+    const bounds = drawInterval(drawing, episode, attributes, episode.label);
+    if (bounds) labels.place(episode.label, 0, AXIS_HEIGHT + 8, bounds, "on-color");
+  }
+}
+
 /**
  * @param {Drawing} drawing
  * @param {Fault[][]} rows
+ * @param {number} top
  */
-function drawFaults(drawing, rows) {
+function drawFaults(drawing, rows, top) {
   const { scene, labels, left, right } = drawing;
-  labels.place("faults", 0, AXIS_HEIGHT + 8, [0, left], "soft");
-  if (!rows.length) labels.place("none in view", left + 3, AXIS_HEIGHT + 8, [left, right], "soft");
+  labels.place("faults", 0, top + 8, [0, left], "soft");
+  if (!rows.length) labels.place("none in view", left + 3, top + 8, [left, right], "soft");
   rows.forEach((row, number) => {
-    const y = AXIS_HEIGHT + number * FAULT_ROW_HEIGHT;
+    const y = top + number * FAULT_ROW_HEIGHT;
     for (const fault of row) {
       const id = `fault-${scene.run.data.faults.indexOf(fault)}`;
       const attributes = { y, height: 16, rx: 3, fill: fault.color, "data-event": id };

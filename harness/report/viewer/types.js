@@ -13,6 +13,7 @@
  * @property {Anomaly[]} anomalies
  * @property {Operation[]} ops
  * @property {Span[]} op_gaps
+ * @property {{label: string, start: number, end: number}[]} episodes
  * @property {Fault[]} faults
  * @property {Period[]} periods
  * @property {{time: number, lane: string, text: string, index: ?number, is_fault: boolean}[]} marks

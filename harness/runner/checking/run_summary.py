@@ -17,6 +17,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict, ViolationAlarm
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.history.history import History
+from weaklink.harness.history.op import EVENT_LIMIT_F
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.extensions import get_report_extension
@@ -170,7 +171,11 @@ def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -
     system = run.test.driver_config.system
     if run.alarm:
         yield _early_stop_note(run.alarm, check_results)
-    if (end := plan_info.find_workload_end(plan, history)) < plan.time_limit:
+    if plan.has_episodes:
+        for event in history.observations(EVENT_LIMIT_F)[:1]:
+            message = f"`max_events` ended the episodes at {format_duration(round(event.time, -6))}"
+            yield RunNote(NoteCode.EVENT_LIMIT_REACHED, message)
+    elif (end := plan_info.find_workload_end(plan, history)) < plan.time_limit:
         rounded_to_ms = round(end, -6)
         message = f"`max_events` shortened the time limit to {format_duration(rounded_to_ms)}"
         yield RunNote(NoteCode.EVENT_LIMIT_REACHED, message)
@@ -183,7 +188,8 @@ def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -
     yield from note_omissions(check_results)
     if not plan.has_opaque_operations and not any(run_gaps.find_unchecked_reads(plan, history)):
         yield from warn_unchecked_reads(history)  # Faults excuse all of them.
-    if not system.services:  # Each service may be available without a majority.
+    # Each service may be available without a majority, and an episode takes it away on purpose.
+    if not (system.services or plan.has_episodes):
         yield from warn_lost_majority(history, system.nodes)
     yield from warn_weak_reads(plan, history, check_results, system.capabilities)
     yield from warn_untolerated_faults(plan, system)
