@@ -6,7 +6,7 @@ ledger, so they agree about every request. docs/reference/performance.md defines
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
@@ -29,6 +29,7 @@ from weaklink.harness.contracts.service_check import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.recorded.episodes import EPISODE_START_F
 
 
 class LedgerEntry(Struct, gc=False):
@@ -181,6 +182,30 @@ def find_interruptions(history: History) -> list[tuple[Nanos, Nanos]]:
             interruptions.append((start, mark.time))
             start = None
     return interruptions
+
+
+def find_stragglers(history: History) -> set[int]:
+    """Return the indices of the requests for which an episode waited, although service went on.
+
+    Before the checks of an episode, the workload sends nothing until its last request has ended. A
+    request that a fault has lost then looks like an outage, but a later one of its kind was served.
+    """
+    if not history.observations(EPISODE_START_F):
+        return set()
+    stops = [op.time for op in history.observations(STAGE_F) if op.value == RunStage.SERVICE_CHECK]
+    last_served: dict[tuple[int, str], Nanos] = {}
+    waiting = []
+    for request in get_ledger(history).select(RunStage.WORKLOAD):
+        stop = bisect_left(stops, request.start)
+        if stop < len(stops) and request.end > stops[stop]:
+            waiting.append((stop, request))
+        elif request.is_served:
+            last_served[stop, request.operation] = request.start
+    return {
+        request.call.invoke.index
+        for stop, request in waiting
+        if last_served.get((stop, request.operation), 0) > request.start
+    }
 
 
 def list_workload_calls(history: History) -> list[Call]:

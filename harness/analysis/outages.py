@@ -12,7 +12,7 @@ from operator import attrgetter
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
+from weaklink.harness.analysis.ledger import LedgerEntry, find_stragglers, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.served import Outcome, may_block
 from weaklink.harness.contracts.service_check import RunStage
@@ -49,12 +49,14 @@ def list_measured_requests(history: History) -> list[LedgerEntry]:
 
     After the workload, clients keep asking a node that does not serve, and leave the others idle.
     """
+    stragglers = find_stragglers(history)
     return [
         request
         for request in get_ledger(history).requests
         if request.stage is not RunStage.BASELINE
         if request.outcome is not Outcome.REFUSED and request.outcome is not Outcome.BLOCKED
         if request.stage is RunStage.WORKLOAD or not request.has_alternative
+        if request.call.invoke.index not in stragglers
     ]
 
 

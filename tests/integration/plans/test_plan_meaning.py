@@ -273,7 +273,7 @@ def test_summary_has_the_plans_word_and_says_what_the_nodes_are(
 ) -> None:
     make_plan("fault: slow, targets: leader, delay: 5ms, at: 2s")
     assert main(["run", "plan.yaml"]) == 0
-    assert re.search(r"slow leader x1: z\d .* is a coordination server", capsys.readouterr().out)
+    assert re.search(r"slow leader +1 .* z\d .* is a coordination server", capsys.readouterr().out)
 
 
 @pytest.mark.slow

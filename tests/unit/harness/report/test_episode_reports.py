@@ -1,0 +1,118 @@
+"""The reports of a run show its episodes, and name the one in which a violation appeared."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.support.builders.episodes import episode_rows, fault_rows
+from tests.support.builders.histories import build_history, ok_op
+from weaklink.harness.base.durations import MS
+from weaklink.harness.cli.main import main
+from weaklink.harness.cli.progress import RunProgress
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.report.coverage_table import (
+    MAX_BRIEF_ROWS,
+    format_coverage,
+    tabulate_episodes,
+)
+from weaklink.harness.report.plots.panels import list_background_bands, pack_into_rows
+from weaklink.harness.store.run_evidence import Coverage, CoverageRow
+from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, describe_episode_at
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
+
+HISTORY = build_history(
+    episode_rows("crash n1", 10, 100, 1, 3),
+    fault_rows("slow-disk", 20, 60, "n1"),
+    ok_op(25, 26, 0, "write", 1),  # During the preparation.
+    fault_rows("kill", 40, 70, "n1"),
+    ok_op(45, 46, 0, "read", 1),
+    episode_rows("crash n2", 110, 200, 2, 3, failover="unserved", replicas="behind"),
+    fault_rows("kill", 140, 170, "n2"),
+    ok_op(145, 146, 0, "read", 1),
+    episode_rows("pause n1", 210, None, 3, 3),
+    fault_rows("pause", 220, 230, "n1"),
+)
+PLAN = """\
+system: {name: raft, bug: reads-without-round}
+workload: {name: register, keys: 1}
+nemesis:
+  - {fault: slow-disk, episode: slow, targets: n1, duration: 100ms}
+  - {fault: partition, episode: isolate, targets: leader, duration: 2s}
+driver_options: {invariants: false}
+time_limit: 1s
+"""
+
+
+def test_row_adds_up_the_last_faults_of_its_visits() -> None:
+    plan = Plan(
+        name="plan",
+        system=ComponentSpec("raft"),
+        workload=ComponentSpec("register"),
+        excluded_episodes={"a": "b"},
+    )
+    coverage = tabulate_episodes(plan, HISTORY, find_fault_intervals(HISTORY))
+    worst = FailoverOutcome.UNSERVED, ReplicaOutcome.BEHIND
+    assert coverage.rows == (
+        CoverageRow("crash", 2, ("n1", "n2"), {"read": 2, "write": 0}, *worst),
+        CoverageRow("pause", 1, ("n1",), {"read": 0, "write": 0}),
+    )
+    assert coverage.excluded == {"a": "b"}
+
+
+def test_brief_table_has_a_bounded_size() -> None:
+    nodes = tuple(f"n{number}" for number in range(100))
+    row = CoverageRow("kill one", 100, nodes, dict.fromkeys("abcdefghijklmnopqrstuvwxyz", 1000))
+    lines = format_coverage(Coverage((row,) * 100))
+    assert len(lines) == MAX_BRIEF_ROWS + 2 and max(map(len, lines)) <= 100
+
+
+@pytest.mark.parametrize(
+    ("time", "phrase"),
+    [
+        (5, ""),
+        (50, "in episode 1 of 3: crash n1"),
+        (105, "after episode 1 of 3: crash n1"),
+        (900, "in episode 3 of 3: pause n1"),
+    ],
+)
+def test_each_moment_has_its_episode(time: int, phrase: str) -> None:
+    assert describe_episode_at(HISTORY, time * MS) == phrase
+
+
+def test_faults_of_episodes_share_the_rows_of_a_plot() -> None:
+    rows = pack_into_rows(list_background_bands(HISTORY))
+    assert [[band.kind for band in row] for row in rows] == [
+        ["episode"] * 3,
+        ["disk", "kill", "pause"],
+        ["kill"],
+    ]
+
+
+def test_progress_follows_the_episodes_instead_of_the_time_limit() -> None:
+    progress = RunProgress()
+    progress.update([op for op in HISTORY.ops if op.time < 150 * MS])
+    assert progress.format_time_left(150 * MS, 30 * MS) == "episode 2 of 3: crash n2"
+    assert progress.estimate_elapsed(150 * MS, 30 * MS) == 10 * MS
+
+
+@pytest.mark.slow
+def test_every_report_names_the_episode_of_an_anomaly(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("plan.yaml").write_text(PLAN)
+    assert main(["run", "plan.yaml", "--plot", "--results-dir", "out"]) == 1
+
+    run = Path("out/latest")
+    plot = min((run / "anomalies").glob("*.svg"))
+    files = [run / "failure.md", run / "report.html", run / "timeline.svg", plot]
+    for text in (capsys.readouterr().out, *(path.read_text() for path in files)):
+        assert "episode 2 of 2: isolate leader" in text
+    rows = json.loads((run / "results.json").read_text())["evidence"]["coverage"]["rows"]
+    assert [(row["name"], row["failover"]) for row in rows] == [
+        ("slow", None),
+        ("isolate", "served"),
+    ]
