@@ -216,6 +216,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
             `rw-register` check it unless the plan names a `level`.
         redelivers_messages: Whether its queues only promise to deliver each value at least once.
             `queue` then allows `duplicates`, unless the plan sets that option.
+        has_stale_reads: Whether a client's read may miss acknowledged updates by design. `set`,
+            `bank` and `counter` then default to their weaker rules.
     """
 
     states: frozenset[str] = frozenset()
@@ -238,6 +240,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     permits_session_anomalies: bool = False
     isolation_level: str = ""
     redelivers_messages: bool = False
+    has_stale_reads: bool = False
 
 
 @plugin

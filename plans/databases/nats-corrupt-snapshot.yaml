@@ -7,7 +7,7 @@ description: >
   https://github.com/nats-io/nats-server/issues/7556
 system: {name: nats, version: "2.12.1", sync_interval: always}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.2, stale_reads: true}
+workload: {name: set, keys: 1, read_ratio: 0.2}
 nemesis:
   - {fault: maintenance, task: elect-meta-leader, targets: n2, at: 1s}
   - {fault: restart, targets: n1, at: 4s}

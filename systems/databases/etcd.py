@@ -109,7 +109,10 @@ class EtcdSystem(BuiltInDatabase[EtcdOptions]):
         raise_errors(_find_malformed_commands(options.tasks))
         if options.has_serializable_reads:
             self.capabilities = replace(
-                self.capabilities, linearizable_read_mode="strong", permits_session_anomalies=True
+                self.capabilities,
+                linearizable_read_mode="strong",
+                permits_session_anomalies=True,
+                has_stale_reads=True,
             )
         else:
             self.capabilities = replace(self.capabilities, forwards_reads=True)

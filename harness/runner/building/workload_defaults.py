@@ -43,6 +43,10 @@ def _choose_defaults(plan: Plan, system: System) -> dict[str, Any]:
         return {"level": capabilities.isolation_level}
     if name == "queue" and capabilities.redelivers_messages:
         return {"duplicates": True}
+    if name in ("set", "bank") and capabilities.has_stale_reads:
+        return {"stale_reads": True}
+    if name == "counter" and capabilities.has_stale_reads:
+        return {"monotonic_reads": False}
     if name in ("register", "cas-register") and plan.ops is None:
         return _choose_register_defaults(plan, system)
     return {}

@@ -58,12 +58,8 @@ _GUARANTEES = (
         system_options=_LINEARIZABLE,
         source=f"{_MANUAL}/reference/read-concern-linearizable/",
     ),
-    # The read concern `linearizable` is promised only for a read of one document.
     Guarantee(
-        workload="set",
-        workload_options={"stale_reads": True},
-        system_options=_MAJORITY,
-        source=f"{_MANUAL}/reference/write-concern/",
+        workload="set", system_options=_MAJORITY, source=f"{_MANUAL}/reference/write-concern/"
     ),
 )
 _SAFE_SETTINGS: dict[str, SafeValues] = {
@@ -110,6 +106,7 @@ def declare_mongodb(
     limits = {**WALL_CLOCK_TIMERS, "corrupt-file": replace(MINORITY_DAMAGE, files=_CHECKED_FILES)}
     return replace(
         declare_faults(capabilities, CLUSTER_FAULTS, excluded, limits),
+        has_stale_reads=members > 1,  # Only a read of a single document can be linearizable.
         guarantees=guarantees,
         cluster_sizes=(3, 1, 5),
         safe_settings=settings,

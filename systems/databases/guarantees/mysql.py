@@ -65,8 +65,7 @@ _MARIADB_GUARANTEES = (
     Guarantee(workload="cas-register", source=_MARIADB_ISOLATION),
 )
 _GALERA_GUARANTEES = (
-    # Without `wsrep_sync_wait`, a node reads before it has applied the others' commits.
-    replace(_MARIADB_DURABILITY, workload_options={"stale_reads": True}),
+    _MARIADB_DURABILITY,
     _MARIADB_SNAPSHOTS,
     Guarantee(
         workload="register",
@@ -161,6 +160,7 @@ def declare_galera(
     return replace(
         declare_faults(capabilities, (*SERVER_FAULTS, *MEMBER_CHANGES), excluded, limits),
         isolation_level=_get_galera_level(options),
+        has_stale_reads=nodes > 1,  # A node reads before it has applied the others' commits.
         guarantees=_GALERA_GUARANTEES,
         cluster_sizes=(3, 5),
         safe_settings=settings,

@@ -24,8 +24,7 @@ from weaklink.systems.databases.nats_spellings import StreamType
 _DURABILITY = "https://docs.nats.io/nats-concepts/jetstream"
 _DEDUPLICATION = "https://docs.nats.io/using-nats/developer/develop_jetstream/model_deep_dive"
 # All sets would share one stream, and the final reads would consume it once for each.
-# A deposed leader may answer a read from an old state.
-_ONE_SET = {"keys": 1, "stale_reads": True}
+_ONE_SET = {"keys": 1}
 # Two seconds of `ack_wait`, twice the error of a clock, and a margin.
 _REDELIVERY_TIME = "10s"
 _DUPLICATE_WINDOW = FaultLimit(
@@ -112,6 +111,7 @@ def declare_nats(
         limits |= WALL_CLOCK_TIMERS
     return replace(
         declare_faults(capabilities, CLUSTER_FAULTS, excluded, limits),
+        has_stale_reads=nodes > 1,  # A deposed leader still lists the elements of a set.
         guarantees=tuple(guarantees),
         cluster_sizes=(3, 5, 1),
         safe_settings=settings,

@@ -75,23 +75,22 @@ def declare_patroni(
             "Without `synchronous_mode_strict`, a failover may lose acknowledged writes.",
         )
     # No isolation level is promised across a failover, because a commit that no standby has
-    # confirmed can become visible, and then be lost. A deposed primary may also answer reads.
+    # confirmed can become visible, and then be lost.
     durability = Guarantee(
         workload="set",
-        workload_options={"stale_reads": True},
         system_options={"dynamic": _SYNCHRONOUS_MODE},
         source="https://patroni.readthedocs.io/en/latest/replication_modes.html",
     )
     # Each snapshot still has only whole transactions.
     snapshots = Guarantee(
         workload="bank",
-        workload_options={"stale_reads": True},
         system_options={"dynamic": _SYNCHRONOUS_MODE, "isolation": "repeatable read"},
         source=_ISOLATION,
     )
     return replace(
         declare_faults(capabilities, CLUSTER_FAULTS, excluded, WALL_CLOCK_TIMERS),
         isolation_level=get_checked_level(options.isolation, has_snapshot_isolation=True),
+        has_stale_reads=nodes > 1,  # A deposed primary still answers.
         guarantees=(durability, snapshots),
         cluster_sizes=(3,),
         safe_settings=_list_safe_settings(options, nodes),

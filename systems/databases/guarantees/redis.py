@@ -120,6 +120,7 @@ def declare_redis(
     faults = CLUSTER_FAULTS if servers > 1 else SERVER_FAULTS
     return replace(
         declare_faults(capabilities, faults, excluded, WALL_CLOCK_TIMERS),
+        has_stale_reads=servers > 1 and options.can_fail_over,  # A deposed primary still answers.
         guarantees=_GUARANTEES,
         cluster_sizes=(1, 2, 3),
         syncs_directories=True,
