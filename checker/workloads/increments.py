@@ -65,7 +65,10 @@ def _explain(change: UnexplainedChange) -> Violation:
         headline = f"the counter missed an acknowledged add: it went {movement}"
         rule = ConsistencyRule(FindingCode.COUNTER_TOO_LOW, "too low", headline)
     else:
-        headline = f"an add was repeated, lost or undone: the counter went {movement}"
+        headline = (
+            f"an add was repeated, lost or undone: the counter read {after.value}, but an earlier "
+            f"read and the adds since make {change.expected}"
+        )
         rule = ConsistencyRule(FindingCode.COUNTER_UNEXPLAINED, "unexplained change", headline)
     message = (
         f"{format_process(after.call)} read {after.value} after {format_process(before.call)} had "
