@@ -4,6 +4,7 @@ The low layer is what drivers, checkers and reports use:
 
 - `catalog` says what each fault does.
 - `actions` and `targets` are the vocabulary that faults and drivers share.
+- `tolerance` is the vocabulary in which systems declare their limits.
 - `runtime` applies actions, for every driver.
 - `recorded` reads the faults of a history.
 
@@ -11,7 +12,9 @@ The high layer turns a plan's `nemesis` into operations:
 
 - `faults` defines each fault.
 - `schedule` decides when a fault starts and ends.
+- `episodes` paces faults by the clients' results instead.
 - `validation` compares a plan's faults with its system.
+- `scenarios` has the `Timeline`, on which generated plans place their faults.
 """
 
 if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a second copy.

@@ -22,7 +22,7 @@ from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.nemesis.catalog import CUSTOM, get_fault_type
+from weaklink.nemesis import catalog
 from weaklink.nemesis.faults import REGISTRY
 
 
@@ -48,16 +48,21 @@ def run_printed_test(source: str) -> None:
     test()
 
 
-def test_fault_needs_only_a_module_and_a_registration(monkeypatch: pytest.MonkeyPatch) -> None:
-    source, registration, test = read_code_blocks("Adding a fault")
+def test_fault_needs_only_a_module_and_a_catalog_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+    source, entry, test = read_code_blocks("Adding a fault")
     install_module(source, monkeypatch)
-    name, import_path = re.findall(r'"(.+?)"', registration)
-    monkeypatch.setitem(REGISTRY.import_paths, name, import_path)
+    namespace = dict(vars(catalog))
+    exec(entry, namespace)
+    fault = namespace["HIBERNATE"]
+    name = fault.name
+    monkeypatch.setitem(catalog.FAULT_TYPES, name, fault)
+    monkeypatch.setitem(REGISTRY.import_paths, name, fault.factory)
 
     run_printed_test(test)
     plan = load_plan({"system": "raft", "workload": "register", "nemesis": [{"fault": name}]})
     assert is_runnable(ResolvedPlan(plan))
-    assert get_fault_type(name).kind == CUSTOM.kind  # The kind that `faults-applied` looks for.
+    assert fault.kind == catalog.CUSTOM.kind  # The kind that `faults-applied` looks for.
+    assert catalog.find_recorded_type(fault.start_op, name) is fault
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Facts derived from a history: fault intervals, outages and state coverage.
+"""Facts derived from a history: outages, performance and state coverage.
 
 `ledger` lists a history's requests once, each with its node, stage and outcome. Outages, limits,
 thresholds and recovery times are queries on this ledger. `phases` assigns each request to a phase,

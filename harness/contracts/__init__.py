@@ -1,1 +1,1 @@
-"""The interfaces that systems, workloads, nemeses, drivers and checkers implement."""
+"""The interfaces that systems, workloads, drivers and checkers implement."""

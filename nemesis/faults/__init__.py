@@ -1,7 +1,7 @@
 """The built-in faults, by their names in a plan.
 
 An entry of a plan's `nemesis` list is `{fault: NAME, ...options}`. `REGISTRY[NAME]` takes the
-fault's options struct and returns a `FaultDefinition`, which `package.build_package` schedules.
+fault's options struct and returns a `FaultDefinition`, which nemesis/schedule/ schedules.
 The factories are listed in nemesis/catalog.py. A run imports only the faults of its plan.
 
 nemesis/targets.py parses `targets`, `groups` and `links` into one type, `Target`.

@@ -38,15 +38,13 @@ def test_faults_of_one_kind_share_their_heal() -> None:
 def test_effects_match_the_actions_of_the_fault(name: str) -> None:
     fault = FAULT_TYPES[name]
     used = make_fault_package(name).nemesis.required_actions
-    stops_nodes = fault.node_effect in (NodeEffect.DOWN, NodeEffect.RESTARTED)
-    assert stops_nodes == bool(
-        used & {actions.KillNode, actions.TerminateNode, actions.PowerFailure}
-    )
-    assert (fault.node_effect is NodeEffect.PAUSED) == (actions.PauseNode in used)
     assert (fault.data_effect is DataEffect.LOSES_UNSYNCED) == (actions.PowerFailure in used)
     assert (fault.data_effect is DataEffect.DAMAGES) == (actions.CorruptFile in used)
     assert (fault.data_effect is DataEffect.ROLLS_BACK) == (actions.RestoreBackup in used)
-    if fault.kind != catalog.CUSTOM.kind:
+    if fault.node_effect is not NodeEffect.UNKNOWN:
+        stops = {actions.KillNode, actions.TerminateNode, actions.PowerFailure}
+        assert (fault.node_effect in (NodeEffect.DOWN, NodeEffect.RESTARTED)) == bool(used & stops)
+        assert (fault.node_effect is NodeEffect.PAUSED) == (actions.PauseNode in used)
         assert (fault.scope is FaultScope.LINKS) == (actions.HealLinks in used)
 
 
