@@ -146,7 +146,8 @@ class AvailabilityChecker:
         problem = recovery.find_lasting_problem()
         if not (problem or self._requests_may_wait):
             problem = recovery.find_hung_request(clients_retry=self._clients_retry)
-        problem = problem or recovery.time_recovery() or recovery.find_silent_node()
+        problem = problem or recovery.time_recovery() or recovery.time_episodes()
+        problem = problem or recovery.find_silent_node()
         if problem is None:
             data["unserved"] = _count_unserved(history)
         return problem

@@ -35,6 +35,7 @@ from weaklink.harness.history.formatting import format_value, join_with_conjunct
 from weaklink.harness.history.history import History
 from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes, find_last_member_change
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
+from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals, nemesis_events
 
 RecoveryProblem = Violation | Finding | Gap
@@ -260,6 +261,22 @@ class RecoveryVerdict:
                 return Violation(rule, message, fields=fields)
         return None
 
+    def time_episodes(self) -> Violation | None:
+        """Note the slowest recovery from an episode, and return a violation if it came too late."""
+        recoveries = [
+            (episode.outcome.recovery_time, episode.outcome.healed_at, episode.label)
+            for episode in find_episodes(self._history)
+            if episode.outcome and episode.outcome.recovery_time is not None
+        ]
+        recovery_ns, healed_at, label = max(recoveries, default=(0, 0, ""))
+        if recovery_ns <= self._limit + self._report.lease:
+            return None
+        message = (
+            f"recovered {format_duration(round(recovery_ns, -8))} after the episode {label}, over "
+            f"the limit of {format_duration(self._limit)}"
+        )
+        return self._report_late_recovery(message, healed_at, recovery_ns)
+
     def time_recovery(self) -> Violation | None:
         """Add the evidence of a recovery, and return a violation if it came too late."""
         data = self._data
@@ -295,12 +312,18 @@ class RecoveryVerdict:
             )
             return None
         message = f"recovered after {duration}, over the limit of {limit} (late for {scope})"
+        return self._report_late_recovery(message, self._faults_end, recovery_ns)
+
+    def _report_late_recovery(
+        self, message: str, healed_at: Nanos, recovery_ns: Nanos
+    ) -> Violation | None:
+        """Return the violation of a declared limit. Without one, only add a warning."""
         if self._allow_late_recovery:
-            data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
+            self._data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
             return None
         message = f"the system {message}"
         rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", message)
-        fields = {"time_ns": self._faults_end, "duration_ns": recovery_ns, "limit_ns": self._limit}
+        fields = {"time_ns": healed_at, "duration_ns": recovery_ns, "limit_ns": self._limit}
         return Violation(
             rule, f"{message}. Increase `recovery_time` if that is acceptable", fields=fields
         )

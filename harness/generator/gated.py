@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.generator.base import (
     NOTHING,
@@ -21,10 +22,12 @@ class WorkloadGate(Struct):
     Attributes:
         is_open: Whether it may emit operations.
         is_listening: Whether the clients' events are its own. It sees all other events.
+        reserved_threads: The bit mask of the threads that look busy to it.
     """
 
     is_open: bool = False
     is_listening: bool = False
+    reserved_threads: int = 0
 
 
 class GatedWorkload(Struct, frozen=True):
@@ -44,6 +47,8 @@ class GatedWorkload(Struct, frozen=True):
         wait, control = step
         if type(wait) is not Pending or not self.gate.is_open:
             return wait, GatedWorkload(control, self.workload, self.gate)
+        if self.gate.reserved_threads:
+            ctx = replace(ctx, free=ctx.free & ~self.gate.reserved_threads)
         result, workload = self.workload.op(ctx) or (PENDING, NOTHING)
         if type(result) is Pending:
             result = Pending(min(wait.at, result.at))

@@ -46,7 +46,8 @@ def load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> BasePlans
             f"{', '.join(names)}: every plan already expects a failure; fuzzing needs a base plan "
             "that is expected to pass"
         )
-    if skipped := [plan.name for plan in plans if plan not in selected]:
+    skipped = [plan.name for plan in plans if plan not in selected and not plan.has_episodes]
+    if skipped:
         notices.append(
             "these plans are skipped, because they expect an anomaly or have no faults: "
             f"{', '.join(skipped)}"

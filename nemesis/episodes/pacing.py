@@ -105,6 +105,7 @@ class EpisodePacer:
         packages: Its faults.
         observer: Receives the events of the workload and the faults.
         is_over: Returns whether the run must end as soon as it can.
+        reserve_clients: Keeps some clients of the given nodes idle, until its next call.
     """
 
     def __init__(
@@ -114,12 +115,14 @@ class EpisodePacer:
         packages: Sequence[NemesisPackage],
         observer: ServiceObserver,
         is_over: Callable[[], bool],
+        reserve_clients: Callable[[Collection[NodeId]], None],
     ) -> None:
         self._plan = plan
         self._system = system
         self._packages = packages
         self._observer = observer
         self._is_over = is_over
+        self._reserve_clients = reserve_clients
         self._runner = ScriptRunner()
         self._warm_up = FIRST_WARM_UP
         self._service_timeout = max(SERVICE_TIMEOUT, plan.recovery_time or 0)
@@ -172,7 +175,11 @@ class EpisodePacer:
             return
         is_expected = self._expects_failover(nodes_out)
         timeout = self._failover_timeout if is_expected else MIN_RECOVERY_TIME
+        # The requests that matter most reach those nodes just after the failover. By then, all of
+        # their clients would be waiting for answers, or would have reconnected or left.
+        self._reserve_clients(nodes_out)
         has_served = yield from self._await_service(timeout, nodes_out)
+        self._reserve_clients(())
         if self._is_over() or result.failover is FailoverOutcome.UNSERVED:
             return
         if has_served:

@@ -64,7 +64,7 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     # An old leader runs beside a new one, and its clients stay with it.
     yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
     # It wakes up with requests waiting, just after it was replaced.
-    yield StandardEpisode("pause", (_fault("pause", "350ms"),))
+    yield StandardEpisode("pause", (_fault("pause", "500ms"),))
     # Replies come too late, so that requests are repeated although they took effect.
     slow_inbound = _fault("slow", _format(1.2 * timeout), direction="inbound", **lag)
     yield StandardEpisode("slow-replica", (slow_inbound,), min_nodes=2)
@@ -96,7 +96,11 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     def single(name: str, fault: ComponentSpec, min_nodes: int = 1) -> StandardEpisode:
         return StandardEpisode(name, (fault,), min_nodes=min_nodes)
 
-    yield single("bridge", _fault("partition", "2s", targets="bridge"), 3)
+    # Two nodes lose each other, but not the rest. Followers may have no link between them.
+    cut: dict[str, Any] = {"targets": "bridge"}
+    if targets[:2] == ["leader", "follower"]:
+        cut = {"links": [targets[:2]]}
+    yield single("partial-partition", _fault("partition", "2s", **cut), 3)
     if not isinstance(system, ExternalSystem):  # TCP would hide all of this from a program.
         effects = {"loss": 0.1, "duplicate": 0.3, "reorder": 0.3, "delay": "20ms", "jitter": "20ms"}
         yield single(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import cycle
 
 from msgspec import Struct, json
@@ -18,8 +18,10 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.service_check import STAGE_F, RunStage, ServiceReport
+from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
 from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.episodes.pacing import (
@@ -89,7 +91,12 @@ class EpisodeStage:
         self._gate = WorkloadGate()
         self._observer = ServiceObserver(recovery.report)
         self._pacer = EpisodePacer(
-            built.plan, built.system, built.faults, self._observer, self._is_over
+            built.plan,
+            built.system,
+            built.faults,
+            self._observer,
+            self._is_over,
+            self._reserve_clients,
         )
 
     def build(self, workload: gen.Generator) -> gen.Generator:
@@ -105,6 +112,15 @@ class EpisodeStage:
 
     def _is_over(self) -> bool:
         return self._has_reached_event_limit or self._has_alarm()
+
+    def _reserve_clients(self, nodes: Collection[NodeId]) -> None:
+        """Keep every other client of some nodes idle, if the workload can do without any client."""
+        threads = []
+        if self._built.workload.supports_pinned_clients:
+            homes = self._recovery.report.homes
+            for node in nodes:
+                threads += [thread for thread, home in enumerate(homes) if home == node][1::2]
+        self._gate.reserved_threads = thread_mask(threads)
 
     def _run_visits(self) -> Script[None]:
         plan = self._built.plan

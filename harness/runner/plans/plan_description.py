@@ -14,6 +14,7 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts
 from weaklink.harness.runner.building.packages import RunPackages
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.nemesis.episodes.description import describe_episodes
 from weaklink.nemesis.faults import REGISTRY as FAULTS
 from weaklink.nemesis.faults.description import FaultDescriber
 from weaklink.nemesis.faults.options import FaultOptions
@@ -72,8 +73,11 @@ def _describe_clients(resolved: ResolvedPlan) -> str:
         pace = "as fast as possible"
     else:
         pace = f"at up to {rate:g} operations per second in total"
+    length = f"for {format_duration(plan.time_limit)}"
+    if plan.has_episodes:
+        length = "until the last episode ends,"
     return (
-        f"The workload {plan.workload.name} runs for {format_duration(plan.time_limit)} with "
+        f"The workload {plan.workload.name} runs {length} with "
         f"{pluralize(plan.concurrency, 'client')}, {pace}."
     )
 
@@ -82,6 +86,9 @@ def _describe_faults(resolved: ResolvedPlan) -> Iterator[str]:
     plan = resolved.plan
     if not plan.nemesis:
         yield "No fault is injected."
+        return
+    if plan.has_episodes:
+        yield from describe_episodes(plan, resolved.valid_system)
         return
     roles = get_system_traits(plan.system.name).role_descriptions
     describer = FaultDescriber(resolved.valid_system, roles, plan.time_limit, plan.nemesis_interval)

@@ -138,16 +138,25 @@ def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
     """Return the plans that expect every check to be valid.
 
     If any of them has faults, a bundled system's plans without faults are excluded, because their
-    expectations may hold only in a healthy cluster.
+    expectations may hold only in a healthy cluster. A search draws faults on timers, so a plan's
+    episodes are removed.
     """
     expected_valid = [
-        plan for plan in plans if all(verdict == Verdict.VALID for verdict in plan.expect.values())
+        _remove_episodes(plan)
+        for plan in plans
+        if all(verdict == Verdict.VALID for verdict in plan.expect.values())
     ]
     return [
         plan
         for plan in expected_valid
         if plan.nemesis or plan.system.name not in STATE_MACHINE_SYSTEMS
     ] or expected_valid
+
+
+def _remove_episodes(plan: Plan) -> Plan:
+    if not plan.has_episodes:
+        return plan
+    return replace(plan, nemesis=(), excluded_episodes={}, unavailable_episodes={})
 
 
 def choose_base_index(plans: Sequence[Plan], seed: int) -> int:

@@ -42,6 +42,10 @@ from weaklink.harness.search.shrinker.deletion import (
     estimate_op_priors,
     merge_faults,
 )
+from weaklink.harness.search.shrinker.episodes import (
+    list_episode_excerpts,
+    replace_episodes_with_timers,
+)
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrinker.explicit_ops import MAX_SCHEDULED_OPS, make_ops_explicit
 from weaklink.harness.search.shrinker.failing_run import FailingRun, Reproducer, ShrinkPass
@@ -85,9 +89,9 @@ def shrink_run(
     `original` itself if no candidate reproduced the failure.
     `budget_used` returns the fraction of the budget that has been spent.
     """
-    plan = replace(
-        original.plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS
-    )
+    if original.plan.has_episodes:
+        return _shrink_episodes(original, reproduce, budget_used)
+    plan = _simplify_metadata(original.plan)
     end = plan_info.find_workload_end(plan, original.history)
     if end < plan.time_limit:
         # Otherwise a simpler plan would reach `max_events` later, and so run for longer.
@@ -168,6 +172,29 @@ def shrink_run(
         shrinker.run_passes(passes, 1, lambda run: False)
         shrinker.try_explicit_ops()
     return original if shrinker.best is start else shrinker.best
+
+
+def _simplify_metadata(plan: Plan) -> Plan:
+    return replace(plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS)
+
+
+def _shrink_episodes(
+    original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
+) -> FailingRun:
+    """Narrow a run down to a few episodes. If their faults also fail on timers, shrink those."""
+    # The thresholds stay, because they say whether an episode waits for a failover.
+    plan = replace(_simplify_metadata(original.plan), thresholds=original.plan.thresholds)
+    shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
+    shrinker.try_plans(*list_episode_excerpts(shrinker.best))
+    best = original if shrinker.best.plan is plan else shrinker.best
+    if best.plan.driver.is_simulated and budget_used() < 1:
+        if timed := reproduce(_simplify_metadata(replace_episodes_with_timers(best))):
+            shrunk = shrink_run(timed, reproduce, budget_used)
+            if shrunk.size <= best.size and original.can_shrink_to(
+                shrunk.fault_count, shrunk.op_count
+            ):
+                return shrunk
+    return best
 
 
 class _Shrinker:

@@ -117,6 +117,7 @@ def declare_mysql(
     return replace(
         declare_faults(capabilities, SERVER_FAULTS, excluded, WALL_CLOCK_TIMERS),
         isolation_level=_get_innodb_level(options),
+        fails_over=False,
         guarantees=_MYSQL_GUARANTEES,
         cluster_sizes=(1, 2),
         safe_settings=settings,

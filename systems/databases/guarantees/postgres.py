@@ -58,6 +58,7 @@ def declare_postgres(
     return replace(
         declare_faults(capabilities, SERVER_FAULTS, excluded, WALL_CLOCK_TIMERS),
         isolation_level=get_checked_level(options.isolation, has_snapshot_isolation=True),
+        fails_over=False,
         guarantees=_list_guarantees(options),
         cluster_sizes=(1, 2, 3),
         safe_settings=settings,

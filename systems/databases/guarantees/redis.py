@@ -121,6 +121,7 @@ def declare_redis(
     return replace(
         declare_faults(capabilities, faults, excluded, WALL_CLOCK_TIMERS),
         has_stale_reads=servers > 1 and options.can_fail_over,  # A deposed primary still answers.
+        fails_over=options.can_fail_over,
         guarantees=_GUARANTEES,
         cluster_sizes=(1, 2, 3),
         syncs_directories=True,

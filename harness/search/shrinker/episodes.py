@@ -1,0 +1,43 @@
+"""Shrink a run of episodes to the visit in which it failed, and to faults on timers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrinker.failing_run import FailingRun
+from weaklink.harness.search.shrinker.plan_times import floor_to_ms
+from weaklink.nemesis.episodes.visits import group_episodes
+from weaklink.nemesis.recorded.episodes import find_episode_at, find_episodes
+
+
+def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
+    """Yield plans with only the failing episode, and then with more and more of those before it.
+
+    Each repeats until the plan's time limit, so a short excerpt gets several chances to fail.
+    """
+    recorded = find_episodes(run.history)
+    if not recorded:
+        return
+    failing = find_episode_at(recorded, run.failure_time or run.history.end_time) or recorded[-1]
+    episodes = group_episodes(run.plan.nemesis)
+    last = [name for name, _ in episodes].index(failing.header.name)
+    for first in dict.fromkeys((last, max(0, last - 1), 0)):
+        entries = [index for _, indexes in episodes[first : last + 1] for index in indexes]
+        if len(entries) < len(run.plan.nemesis):
+            yield _with_faults(run.plan, [run.plan.nemesis[index] for index in entries])
+
+
+def replace_episodes_with_timers(run: FailingRun) -> Plan:
+    """Return a plan that injects the faults of a run at their times, without checks in between."""
+    end = max((episode.end for episode in find_episodes(run.history)), default=run.plan.time_limit)
+    plan = _with_faults(run.plan, extract_applied_faults(run.plan, run.history))
+    return replace(plan, time_limit=floor_to_ms(end) + MS)
+
+
+def _with_faults(plan: Plan, faults: Sequence[ComponentSpec]) -> Plan:
+    return replace(plan, nemesis=tuple(faults), excluded_episodes={}, unavailable_episodes={})

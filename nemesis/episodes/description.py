@@ -1,0 +1,52 @@
+"""Describe the episodes of a plan in plain sentences, for `weaklink validate --explain`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.contracts.system import System
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.nemesis.episodes.visits import group_episodes, list_visits
+
+
+def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
+    """Yield the lines about a valid plan's episodes. `system` is None if it is not imported."""
+    if system is None:
+        yield "The episodes depend on your system, which is not imported until the plan runs."
+        return
+    visits = list_visits(plan, system)
+    episodes = group_episodes(plan.nemesis)
+    size = f"{pluralize(len(episodes), 'episode')}, in {pluralize(len(visits), 'visit')}"
+    yield f"The run has {size}:"
+    width = max(len(name) for name, _ in episodes)
+    for name, entries in episodes:
+        targets = [
+            visit.target_text for visit in visits if visit.name == name and visit.target_text
+        ]
+        faults = ", then ".join(
+            _describe_fault(plan.nemesis[index], is_first=index == entries[0]) for index in entries
+        )
+        where = f"on {join_with_conjunction(targets, 'and')}: " if targets else ""
+        yield f"  {name:{width}}  {where}{faults}"
+    yield (
+        "A fault that takes nodes out lasts until the others serve updates, and then for its "
+        "duration."
+    )
+    yield "After each visit, the faults are healed, and the service check must pass."
+    yield f"If the episodes take less than {format_duration(plan.time_limit)}, they repeat."
+    for name, reason in plan.excluded_episodes.items():
+        yield f"The episode {name} is excluded: {reason}"
+    for name, reason in plan.unavailable_episodes.items():
+        yield f"The episode {name} cannot run, which is a gap: {reason}"
+
+
+def _describe_fault(fault: ComponentSpec, *, is_first: bool) -> str:
+    hidden = ("episode", "targets") if is_first else ("episode",)
+    options = [
+        f"{key}: {str(value).lower() if isinstance(value, bool) else value}"
+        for key, value in fault.options.items()
+        if key not in hidden
+    ]
+    return f"{fault.name} ({', '.join(options)})" if options else fault.name
