@@ -45,6 +45,7 @@ class LedgerEntry(Struct, gc=False):
         outcome: How it ended.
         is_served: Whether the outcome is `OK` or `REJECTED`.
         has_alternative: Whether it was not served, but another node may have served it then.
+        episode: How many episodes had begun when it was sent.
     """
 
     call: Call
@@ -56,6 +57,7 @@ class LedgerEntry(Struct, gc=False):
     outcome: Outcome
     is_served: bool
     has_alternative: bool = False
+    episode: int = 0
 
     @property
     def key(self) -> Any:
@@ -88,6 +90,7 @@ class RequestLedger:
         marks = [op for op in history.observations(STAGE_F) if op.value in tuple(RunStage)]
         stage_starts = [mark.index for mark in marks]
         stages = [RunStage.WORKLOAD, *(RunStage(mark.value) for mark in marks)]
+        episode_starts = [op.index for op in history.observations(EPISODE_START_F)]
 
         self.requests: list[LedgerEntry] = []
         by_operation = defaultdict[str, list[LedgerEntry]](list)
@@ -106,6 +109,7 @@ class RequestLedger:
                 stages[bisect_right(stage_starts, invocation.index)],
                 outcome,
                 outcome.is_served,
+                episode=bisect_right(episode_starts, invocation.index),
             )
             self.requests.append(request)
             by_operation[request.operation].append(request)

@@ -141,7 +141,8 @@ def find_longest_failure_series(
         for series, _ in find_failure_series(selected, describe):
             start = series[0].end
             for earlier, request in pairwise(series):
-                if request.start - earlier.end > max_idle:
+                # The next episode begins only once the system has recovered.
+                if request.start - earlier.end > max_idle or request.episode != earlier.episode:
                     start = request.end
                 outage = Outage(start, request.end)
                 counted = clip(outage) if clip else outage

@@ -67,6 +67,7 @@ from weaklink.harness.store.run_result import (
     RunResult,
     append_cause,
     capitalize_sentence,
+    select_new_failures,
 )
 
 # The statement of the ZooKeeper checker already names these models, in other words.
@@ -176,13 +177,14 @@ def format_checks(
         nearby_faults: A timeline of the violation. Without -v, it replaces the list of all faults.
     """
     repeated = _find_repeated_unknowns(results)
+    listed = {name: check for name, check in results.items() if name not in repeated}
     rows = {
         sanitize_line(name): _describe_check(name, check, results)
         for name, check in order_failures_first(results).items()
         if name not in repeated and _is_worth_listing(name, check)
     }
     if evidence is not None:
-        for label, lines in _select_evidence(results, evidence, nearby_faults).items():
+        for label, lines in _select_evidence(listed, evidence, nearby_faults).items():
             rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)
 
@@ -242,8 +244,12 @@ def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:
     """Return the names of checks that a summary should omit as redundant.
 
     When no operation succeeded, the "evidence" check says so and gives the reason. The "stats" and
-    "availability" checks are omitted if they merely repeat that finding.
+    "availability" checks are omitted if they merely repeat that finding. An unexpected violation
+    needs no coverage, and may have ended the episodes.
     """
+    unexpected = {check.verdict for check in select_new_failures(results).values()}
+    if "coverage" in results and Verdict.INVALID in unexpected:
+        return {"coverage"}
     code = FindingCode.NO_SUCCESSFUL_OPERATIONS
     if EVIDENCE_CHECK not in results or not results[EVIDENCE_CHECK].has_code(code):
         return set()

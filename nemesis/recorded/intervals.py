@@ -131,7 +131,8 @@ class FaultInterval(Struct, frozen=True):
         f: The operation that started the fault.
         nodes: The nodes that `target` resolved to.
         detail: The second part of `label`: what the fault affected, or which nodes led.
-        epoch: The first part of `label`, if the interval is a numbered epoch.
+        epoch: The first part of `label`, if the interval is a numbered epoch, or else the number of
+            an episode.
         short_labels: Alternatives to `label` for narrow spaces, longest first.
         is_permanent: Whether the fault is a change that was never undone, such as an upgrade. The
             interval is then the time that it took to apply.

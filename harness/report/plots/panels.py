@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
@@ -118,12 +119,30 @@ def _make_episode_band(episode: RecordedEpisode) -> FaultInterval:
         episode.start,
         episode.end,
         ended=episode.outcome is not None,
+        detail=sanitize_line(episode.header.name),
+        epoch=str(number),
         short_labels=(
             f"{number}: {episode.label}",
             f"{number}: {episode.header.name}",
             f"{number}",
         ),
     )
+
+
+def list_episode_names(bands: Sequence[FaultInterval]) -> list[str]:
+    """Return a key to the numbers of the episodes among `bands`, with entries like "3-4 pause"."""
+    episodes = [band for band in bands if band.kind == EPISODE_KIND]
+    entries = []
+    for name, group in groupby(episodes, key=lambda band: band.detail):
+        first, *rest = group
+        numbers = f"{first.epoch}-{rest[-1].epoch}" if rest else first.epoch
+        entries.append(f"{numbers} {name}")
+    return entries
+
+
+def name_row(row: Sequence[FaultInterval]) -> str:
+    """Return what a result of `pack_into_rows` shows."""
+    return {EPISODE_KIND: "episodes", EPOCH_KIND: "roles"}.get(row[0].kind, "faults")
 
 
 def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:

@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
+from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.analysis.outages import IDLE_THRESHOLD
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
@@ -22,6 +24,7 @@ from weaklink.harness.report.plots.time_chart import (
     choose_ticks,
     format_tick,
 )
+from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 _BIN_WIDTHS_S = (
@@ -45,7 +48,11 @@ _BIN_WIDTHS_S = (
 
 def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> None:
     """Plot completed operations per second as an SVG file at `path`."""
-    all_series = group_into_series(history.calls)
+    calls = history.calls
+    has_episodes = bool(find_episodes(history))
+    if has_episodes:  # The bursts of their checks would dwarf the workload.
+        calls = [request.call for request in get_ledger(history).select(RunStage.WORKLOAD)]
+    all_series = group_into_series(calls)
     span = (0, find_activity_end(history))
     duration_s = max(span[1] / SECOND, 1e-6)
     bin_width_s = next(
@@ -53,6 +60,8 @@ def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> 
     )
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
     note = f"in bins of {bin_width_s:g} s" if all_series else "no operation finished"
+    if has_episodes:
+        note += ", without the checks after each episode and the final reads"
     heights = [120.0 if len(all_series) < 3 else 95.0] * max(len(all_series), 1)
     chart = TimeChart("Operations per second", note, faults, span, heights, legend)
     active_s = compute_active_seconds(all_series)

@@ -34,12 +34,7 @@ from weaklink.harness.report.plots.palette import (
     TEXT_COLOR,
 )
 from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
-from weaklink.nemesis.recorded.intervals import (
-    EPISODE_KIND,
-    EPOCH_KIND,
-    FaultInterval,
-    select_faults,
-)
+from weaklink.nemesis.recorded.intervals import EPISODE_KIND, FaultInterval, select_faults
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -147,9 +142,11 @@ def plot_elements(
         )
         _draw_header(axes, ELEMENTS_TITLE, note)
         panels.draw_fault_strips(axes, fault_rows, time_to_x, _LEFT, _RIGHT, _HEADER_HEIGHT)
-        for index, (band, *_) in enumerate(fault_rows):
+        for index, row in enumerate(fault_rows):
             y = _HEADER_HEIGHT + (index + 0.5) * panels.STRIP_HEIGHT
-            kind = _name_row(band, has_episodes=_has_episodes(faults))
+            kind = panels.name_row(row)
+            if select_faults(row) and not _has_episodes(faults):
+                kind = sanitize_line(row[0].kind)
             axes.text(_MARGIN, y, kind, color=MUTED_COLOR, va="center")
         panels.draw_fault_shading(axes, faults, time_to_x, (_LEFT, _RIGHT), (top, bottom))
         for lane, (present, missing) in enumerate(replicas.values()):
@@ -173,11 +170,6 @@ def plot_elements(
 
 def _has_episodes(bands: Sequence[FaultInterval]) -> bool:
     return any(band.kind == EPISODE_KIND for band in bands)
-
-
-def _name_row(first: FaultInterval, *, has_episodes: bool) -> str:
-    names = {EPOCH_KIND: "roles", EPISODE_KIND: "episodes"}
-    return names.get(first.kind, "faults" if has_episodes else sanitize_line(first.kind))
 
 
 def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:

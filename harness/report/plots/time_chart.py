@@ -22,6 +22,8 @@ _FOOTER_HEIGHT = 34.0
 _PANEL_GAP = 12.0
 _TICK_LENGTH = 3.0
 _MAX_STRIPS = 10
+_KEY_LINE_HEIGHT = 12.0
+_MAX_KEY_LINES = 4
 
 
 class ChartPanel(Struct, frozen=True):
@@ -71,12 +73,16 @@ class TimeChart(SvgDrawing):
             self.panels.append(ChartPanel(top, top + height))
             top += height + _PANEL_GAP
 
-        super().__init__(WIDTH, self.panels[-1].bottom + _FOOTER_HEIGHT)
+        key_lines = _wrap_key(panels.list_episode_names(faults))
+        key_top = self.panels[-1].bottom + _FOOTER_HEIGHT
+        super().__init__(WIDTH, key_top + _KEY_LINE_HEIGHT * len(key_lines))
         self._draw_header(title, note, legend)
         self._draw_fault_strips(fault_rows)
         for panel in self.panels:
             self._shade_faults(panel, faults)
         self._draw_time_axis()
+        if key_lines:
+            self._draw_episode_key(key_lines, key_top, fault_rows)
 
     def time_to_x(self, time: float) -> float:
         """Convert nanoseconds to an x coordinate, clamped to the edges of the panels."""
@@ -122,6 +128,18 @@ class TimeChart(SvgDrawing):
                 (strip.label_x, strip.y), strip.label, panels.STRIP_FONT_SIZE, strip.label_color
             )
 
+    def _draw_episode_key(
+        self, lines: Sequence[str], top: float, rows: Sequence[Sequence[FaultInterval]]
+    ) -> None:
+        """Name the rows of strips, and the episodes, whose strips may only fit their numbers."""
+        x = LEFT - 2 * _TICK_LENGTH
+        for index, row in enumerate(rows):
+            y = _HEADER_HEIGHT + (index + 0.5) * panels.STRIP_HEIGHT
+            self.add_text((x, y), panels.name_row(row), 8, anchor="end")
+        self.add_text((x, top + 3), "episodes", 8, anchor="end")
+        for index, line in enumerate(lines):
+            self.add_text((LEFT, top + 3 + index * _KEY_LINE_HEIGHT), line, 8)
+
     def _shade_faults(self, panel: ChartPanel, faults: Sequence[FaultInterval]) -> None:
         for band in panels.merge_bands(faults):
             left, right = panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT)
@@ -143,6 +161,17 @@ class TimeChart(SvgDrawing):
             self.add_lines([border], GRID_COLOR, 0.8)
         center = (LEFT + RIGHT) / 2
         self.add_text((center, bottom + 23), "time since the run's start (s)", 8.5, anchor="middle")
+
+
+def _wrap_key(entries: Sequence[str]) -> list[str]:
+    """Join `entries` into lines that fit below the panels, and omit what needs too many."""
+    lines: list[str] = []
+    for entry in entries:
+        if lines and measure_text(f"{lines[-1]} · {entry}", 8) <= RIGHT - LEFT:
+            lines[-1] += f" · {entry}"
+        else:
+            lines.append(entry)
+    return lines[:_MAX_KEY_LINES]
 
 
 def choose_ticks(low: float, high: float, max_intervals: int) -> list[float]:

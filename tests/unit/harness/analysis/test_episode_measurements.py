@@ -8,7 +8,11 @@ import pytest
 
 from tests.support.builders.episodes import episode_rows, fault_rows, stage_row
 from tests.support.builders.histories import build_history, ok_op
-from weaklink.harness.analysis.outages import find_longest_outage, list_measured_requests
+from weaklink.harness.analysis.outages import (
+    find_longest_failure_series,
+    find_longest_outage,
+    list_measured_requests,
+)
 from weaklink.harness.analysis.phases import split_into_phases
 from weaklink.harness.analysis.time_use import divide_run_clock
 from weaklink.harness.base.durations import MS, SECOND
@@ -58,3 +62,14 @@ def test_waiting_for_the_last_request_is_an_outage_only_if_service_had_stopped(
     history = build_history(make_visit(0, 1, served_until), lost)
     _, outage = find_longest_outage(list_measured_requests(history), [])
     assert outage.length == pytest.approx(expected_ms * MS, abs=110 * MS)
+
+
+@pytest.mark.parametrize(("second_failure", "expected_ms"), [(900, 600), (5300, 0)])
+def test_series_of_failures_ends_with_its_episode(second_failure: int, expected_ms: int) -> None:
+    failures = [
+        [(time, 1, "invoke", "read", None), (time + 1, 1, "fail", "read", None, {"error": "down"})]
+        for time in (300, second_failure)
+    ]
+    history = build_history(make_visit(0, 1), make_visit(5000, 2), *failures)
+    _, series = find_longest_failure_series(list_measured_requests(history), 0)
+    assert series.length == expected_ms * MS

@@ -18,7 +18,11 @@ from weaklink.harness.report.coverage_table import (
     format_coverage,
     tabulate_episodes,
 )
-from weaklink.harness.report.plots.panels import list_background_bands, pack_into_rows
+from weaklink.harness.report.plots.panels import (
+    list_background_bands,
+    list_episode_names,
+    pack_into_rows,
+)
 from weaklink.harness.store.run_evidence import Coverage, CoverageRow
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, describe_episode_at
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
@@ -89,6 +93,10 @@ def test_faults_of_episodes_share_the_rows_of_a_plot() -> None:
         ["disk", "kill", "pause"],
         ["kill"],
     ]
+
+
+def test_key_of_a_chart_joins_the_visits_of_an_episode() -> None:
+    assert list_episode_names(list_background_bands(HISTORY)) == ["1-2 crash", "3 pause"]
 
 
 def test_progress_follows_the_episodes_instead_of_the_time_limit() -> None:
