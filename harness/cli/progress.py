@@ -123,8 +123,7 @@ class RunProgress:
     def format_time_left(self, now: Nanos, total: Nanos) -> str:
         """Format the remaining time as "8 s left", or say what else the run is doing."""
         if self._episode and self._is_in_episode:
-            episode = self._episode
-            return sanitize_line(f"{episode.position}: {episode.name} {episode.target}")
+            return sanitize_line(self._episode.title)
         if self._stage in (RunStage.BASELINE, RunStage.SERVICE_CHECK):
             return "checking the service"
         if not self._episode and (remaining := seconds_left(now - self._workload_start, total)):

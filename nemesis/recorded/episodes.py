@@ -40,6 +40,11 @@ class EpisodeStart(Struct, frozen=True):
         total = f" of {self.total}" if self.number <= self.total else ""
         return f"episode {self.number}{total}"
 
+    @property
+    def title(self) -> str:
+        """The position and the label, as far as they are known when the episode begins."""
+        return f"{self.position}: {_join_label(self.name, self.target)}"
+
 
 class FailoverOutcome(StrEnum):
     """Whether the other nodes served updates while an episode's faults took some nodes out."""
@@ -89,7 +94,7 @@ class RecordedEpisode(Struct, frozen=True):
     @property
     def label(self) -> str:
         """The episode's name with its target, such as "isolate leader (n2)"."""
-        return f"{self.header.name} {self.place}".strip()
+        return _join_label(self.header.name, self.place)
 
     @property
     def place(self) -> str:
@@ -135,6 +140,10 @@ def describe_episode_at(history: History, time: Nanos) -> str:
         return f"in {episode.title}"
     earlier = [episode for episode in episodes if episode.end < time]
     return f"after {earlier[-1].title}" if earlier else ""
+
+
+def _join_label(name: str, place: str) -> str:
+    return name if place in ("", name) else f"{name} {place}"
 
 
 def _read_records(history: History, f: str, struct: type[_RecordT]) -> list[tuple[Nanos, _RecordT]]:

@@ -114,6 +114,9 @@ def write_run_page(
     fault_events = list_display_events(history)
     outages = describe_outages(history)
     evidence = collect_evidence(plan, history, outcomes)
+    evidence_rows = describe_evidence(evidence)
+    if evidence.coverage.rows:
+        evidence_rows.pop("faults", None)  # The table has them.
 
     cell_suffix = f" ({sanitize_line(format_cell(run.cell))})" if run.cell else ""
     details = {
@@ -137,7 +140,7 @@ def write_run_page(
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
         "checks": build_verdict_rows(outcomes),
         "changed_settings": run.changed_settings,
-        "evidence": describe_evidence(evidence),
+        "evidence": evidence_rows,
         "coverage": list_coverage_cells(evidence.coverage),
         "is_number_column": is_number_column,
         "performance": tabulate_performance(run.performance),
