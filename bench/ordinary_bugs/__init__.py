@@ -1,0 +1,1 @@
+"""Servers with ordinary defects, and a runner that measures how many the standard test finds."""
