@@ -294,7 +294,7 @@ def test_paths_mentioned_in_code_and_docs_exist() -> None:
         f"{file}: {mentioned}"
         for file in [*files, ROOT / "Makefile", *PAGES]
         if file.suffix in (".py", ".yaml", ".yml", ".md", "")
-        for mentioned in re.findall(path, file.read_text())
+        for mentioned in re.findall(path, file.read_text(errors="ignore"))  # It may be a binary.
         if not any((tree / mentioned).exists() for tree in TREES if file.is_relative_to(tree))
         if not is_in_removed_package(ROOT / mentioned)
     ]
