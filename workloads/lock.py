@@ -9,7 +9,6 @@ from typing import Any, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from weaklink.checker.workloads.mutex import MutexChecker
-from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, PositiveDuration
 from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
@@ -91,11 +90,12 @@ def build_lock_workload(options: MutexOptions, *, nodes: Sequence[NodeId], rng: 
     varies_holds = options.hold_time is UNSET and not is_session_bound
     settings = MutexSettings(WORK_TIME if options.hold_time is UNSET else options.hold_time)
     checker = MutexChecker(lease, session_bound=is_session_bound, fencing=options.fencing)
+    scheduler = HoldScheduler(source, len(nodes), lease, varies_holds=varies_holds)
     return Workload(
         name="lock",
         required_operations=frozenset({"acquire", "release"}),
-        generator=HoldScheduler(source, len(nodes), lease, varies_holds=varies_holds),
-        final_generator=gen.to_generator(source.next_final_release),
+        generator=scheduler,
+        final_generator=scheduler.contend_at_end(keys),
         checkers={"lock": checker},
         wrap_client=RecipeClientWrapper(MutexClient, settings),
         workload_operations=frozenset({"acquire", "release"}),

@@ -10,6 +10,8 @@ A waiting holder has no pending operation, so the workload can stop at any momen
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from msgspec import Struct
@@ -17,6 +19,8 @@ from msgspec import Struct
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.client.served import Outcome, classify_outcome
+from weaklink.harness.generator.base import bit_indices
+from weaklink.harness.generator.script import EventTap
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, ProcessId
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS
 from weaklink.workloads.zookeeper_recipes.critical_section import LockOpGenerator
@@ -144,6 +148,25 @@ class HoldScheduler:
             if event.type == OK:
                 self._release_count += 1
         return self
+
+    def contend_at_end(self, keys: Sequence[Any]) -> gen.Generator:
+        """Return a generator that asks for each lock through each node, before it releases it.
+
+        The service check has one client at a time, so it would pass a lock that excludes nobody.
+        """
+        releases = self._cycles.next_final_release
+        stages: list[gen.GeneratorLike] = [releases]
+        for key in keys:
+            for thread in range(self._node_count + 1):
+                acquire = gen.once(partial(self._acquire_unless_blocking, key))
+                stages.append(gen.on_threads([thread], acquire))
+            stages.append(releases)
+        return EventTap(gen.phases(*stages), self._cycles.on_event)
+
+    def _acquire_unless_blocking(self, key: Any, ctx: gen.Context) -> Op | None:
+        if not self._denies_acquires:
+            return None
+        return self._cycles.start_acquire(ctx.processes[bit_indices(ctx.free)[0]], key)
 
     def _start_hold(self, acquire: Op, node: int, now: Nanos) -> None:
         predecessors = [hold for hold in self._holds.values() if hold.key == acquire.key]

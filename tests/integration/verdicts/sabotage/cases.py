@@ -38,15 +38,18 @@ class Subject(NamedTuple):
 _TXNS = "read-only-txn writing-txn"
 _ZNODES = "create delete exists getChildren getData setData"
 _DELETES = {"delete_ratio": 0.3}
+_NO_DELETES = {"delete_ratio": 0.0}
+_NO_CAS = {"cas_ratio": 0.0}
 _BRIEF = {"retry_timeout": "1s"}
 # A name is `workload[+variant]`. In the variant `native`, the store needs no emulation.
 SUBJECTS = {
-    "register": Subject(stores.KvStore, "read write"),
-    "cas-register": Subject(stores.KvStore, "read write cas"),
+    "register": Subject(stores.KvStore, "read write", _NO_DELETES | _NO_CAS),
+    "register+defaults": Subject(stores.KvStore, "read write cas delete"),
+    "cas-register": Subject(stores.KvStore, "read write cas", _NO_DELETES),
     "kv": Subject(stores.KvStore, "read write cas append increment"),
     "append": Subject(stores.TxnStore, _TXNS),
     "rw-register": Subject(stores.TxnStore, _TXNS),
-    "register+deletes": Subject(stores.KvStore, "read write delete", _DELETES),
+    "register+deletes": Subject(stores.KvStore, "read write delete", _DELETES | _NO_CAS),
     "cas-register+deletes": Subject(stores.KvStore, "read write cas delete", _DELETES),
     "kv+deletes": Subject(stores.KvStore, "read write cas delete append increment", _DELETES),
     "append+deletes": Subject(stores.TxnStore, f"{_TXNS} deleting-txn", _DELETES),
@@ -72,7 +75,7 @@ SUBJECTS = {
     "lease-lock": Subject(stores.LockStore, "lock write unlock read", {"hold_time": "10ms"}),
     "etcd-robustness": Subject(stores.EtcdStore, "range transact grant revoke compact follow"),
     "cas-register+writes-first": Subject(
-        stores.KvStore, "read write cas", {"cas_missing_keys": False}
+        stores.KvStore, "read write cas", {"cas_missing_keys": False, **_NO_DELETES}
     ),
     "queue": Subject(stores.TxnStore, "writing-txn"),
     "queue+native": Subject(stores.QueueStore, "enqueue dequeue"),
