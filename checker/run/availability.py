@@ -61,7 +61,9 @@ class AvailabilityChecker:
         allow_late_recovery: bool = True,
         requests_may_wait: bool = False,
         clients_retry: bool = False,
+        nodes: Sequence[str] = (),
     ) -> None:
+        self._nodes = nodes
         self._recovery_time = (
             None if recovery_time is None else max(recovery_time, MIN_RECOVERY_TIME)
         )
@@ -103,7 +105,7 @@ class AvailabilityChecker:
         by_fault = group_by(
             fault_stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip()
         )
-        requests = list_measured_requests(history)
+        requests = list_measured_requests(history, self._nodes)
         scope, longest = find_longest_outage(requests, faults)
         data: dict[str, Any] = {
             "ok": len(ok_times),

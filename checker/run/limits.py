@@ -62,6 +62,7 @@ class LimitChecker:
         limits: The limits.
         time_limit: The plan's time limit, in nanoseconds.
         listed_ops: The length of the plan's `ops`, if it has that key.
+        nodes: The system's nodes.
     """
 
     name = LIMITS_CHECK
@@ -71,15 +72,17 @@ class LimitChecker:
         limits: Sequence[PerformanceLimit],
         time_limit: Nanos,
         listed_ops: int | None = None,
+        nodes: Sequence[str] = (),
     ) -> None:
         self._limits = limits
+        self._nodes = nodes
         self._time_limit = time_limit
         self._listed_ops = listed_ops
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Return a finding for each breached bound, or else for each that was not measured."""
         requests = split_into_phases(history, self._time_limit, self._listed_ops)
-        run = _MeasuredRun(history, requests)
+        run = _MeasuredRun(history, requests, self._nodes)
         statements = []
         findings: dict[Verdict, list[Finding]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
         for limit in self._limits:
@@ -139,7 +142,9 @@ class _MeasuredRun:
         self,
         history: History,
         requests: PhasedRequests,
+        nodes: Sequence[str],
     ) -> None:
+        self._nodes = nodes
         self._history = history
         self._requests = requests
 
@@ -227,7 +232,7 @@ class _MeasuredRun:
 
     def _assess_outages(self, limit: PerformanceLimit, allowed: Nanos) -> _Assessment:
         faults = find_fault_intervals(self._history)
-        requests = list_measured_requests(self._history)
+        requests = list_measured_requests(self._history, self._nodes)
         clip = partial(self._clip_to_phase, limit.phase)
         scope, longest = find_longest_outage(requests, faults, limit.operation, clip)
         if longest.length > allowed:

@@ -11,6 +11,7 @@ from math import inf
 from operator import attrgetter
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.harness.analysis.ledger import LedgerEntry, find_stragglers, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
@@ -19,7 +20,11 @@ from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.nemesis.catalog import MAINTENANCE
-from weaklink.nemesis.recorded.intervals import FaultInterval
+from weaklink.nemesis.recorded.intervals import (
+    FaultInterval,
+    find_fault_intervals,
+    find_quorum_losses,
+)
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
 OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it is in that period.
@@ -44,20 +49,67 @@ class Outage(Struct, frozen=True):
         return OVERLAP_DIVISOR * (fault.onset - self.start) > self.length
 
 
-def list_measured_requests(history: History) -> list[LedgerEntry]:
+def list_measured_requests(history: History, nodes: Sequence[str] = ()) -> list[LedgerEntry]:
     """Return the requests that show whether the system as a whole was available.
 
     After the workload, clients keep asking a node that does not serve, and leave the others idle.
+    Given the system's `nodes`, the result also has the waits that a lost majority explains.
     """
     stragglers = find_stragglers(history)
-    return [
+    requests = [
         request
         for request in get_ledger(history).requests
-        if request.stage is not RunStage.BASELINE
-        if request.outcome is not Outcome.REFUSED and request.outcome is not Outcome.BLOCKED
+        if request.stage is not RunStage.BASELINE and request.outcome is not Outcome.REFUSED
         if request.stage is RunStage.WORKLOAD or not request.has_alternative
         if request.call.invoke.index not in stragglers
     ]
+    measured = [request for request in requests if request.outcome is not Outcome.BLOCKED]
+    if nodes:
+        measured += _list_futile_waits(history, requests, nodes)
+    return measured
+
+
+def _list_futile_waits(
+    history: History, requests: Sequence[LedgerEntry], nodes: Sequence[str]
+) -> Iterator[LedgerEntry]:
+    """Yield, as unanswered requests, the parts of blocking waits in which the system was down.
+
+    A healthy system may let a client wait, as for a held lock. But the system is down if it has no
+    majority, fails a request, and serves none until it has a majority again.
+    """
+    waits = [
+        request
+        for request in requests
+        if request.outcome is Outcome.BLOCKED
+        or (request.is_served and may_block(request.call.invoke))
+    ]
+    if not waits:
+        return
+    served = [0, *sorted(request.end for request in requests if request.is_served)]
+    failed = sorted(request.end for request in requests if request.outcome.is_failure)
+    for start, end in _find_periods_without_majority(history, nodes):
+        start = max(start, served[max(0, bisect_left(served, end) - 1)])
+        if bisect_right(failed, start) == bisect_right(failed, end):
+            continue
+        for wait in waits:
+            if wait.start < end and wait.end > start:
+                yield replace(
+                    wait,
+                    start=max(start, wait.start),
+                    end=min(end, wait.end),
+                    outcome=Outcome.NO_ANSWER,
+                    is_served=False,
+                )
+
+
+def _find_periods_without_majority(
+    history: History, nodes: Sequence[str]
+) -> list[tuple[Nanos, Nanos]]:
+    periods: list[tuple[Nanos, Nanos]] = []
+    for loss in find_quorum_losses(find_fault_intervals(history), nodes):
+        continues_previous = periods and periods[-1][1] == loss.start
+        periods.append((periods.pop()[0] if continues_previous else loss.start, loss.end))
+    return periods
 
 
 def find_outages(requests: Iterable[LedgerEntry]) -> list[Outage]:

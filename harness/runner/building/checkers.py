@@ -151,13 +151,14 @@ class CheckerBuilder:
             allow_late_recovery=plan.recovery_time is None,
             requests_may_wait=can_be_overloaded or is_composed,
             clients_retry=plan.system.name in STATE_MACHINE_SYSTEMS,
+            nodes=self._built.nodes,
         )
 
     def _build_limit_checker(self) -> Checker:
         from weaklink.checker.run.limits import LimitChecker
 
         plan = self._plan
-        return LimitChecker(plan.limits, plan.time_limit, plan.listed_op_count)
+        return LimitChecker(plan.limits, plan.time_limit, plan.listed_op_count, self._built.nodes)
 
     def _add_named_checkers(self, checkers: dict[str, Checker], names: Sequence[str]) -> None:
         for name in names:
