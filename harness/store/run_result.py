@@ -54,6 +54,7 @@ END_OF_RUN_CHECKS = frozenset(
 EVIDENCE_CHECK = "evidence"
 # Has the gaps that belong to no other check. A run without such gaps does not have this check.
 COMPLETENESS_CHECK = "completeness"
+FAULTS_CHECK = "faults-applied"
 
 # A plan's `expect`: by check, a verdict or the names of the violations that it must find.
 Expectations = Mapping[str, str | tuple[str, ...]]
@@ -236,6 +237,7 @@ def compare_all_with_expected(
     """Compare each check's result with what the plan expects."""
     data = {name: result.data for name, result in results.items()}
     disabled = {item.check for item in find_disabled_checks(plan, data) if not item.part}
+    results = _excuse_missing_violations(results, plan.expect)
     return {
         name: replace(
             compare_with_expected(name, apply_gaps(result, plan.accept_gaps), plan.expect),
@@ -244,6 +246,22 @@ def compare_all_with_expected(
         )
         for name, result in _separate_gaps_from_violations(results).items()
     }
+
+
+def _excuse_missing_violations(
+    results: Mapping[str, CheckResult], expect: Expectations
+) -> Mapping[str, CheckResult]:
+    """Make each check unknown that lacks its expected violation, if a fault did not happen."""
+    faults = results.get(FAULTS_CHECK)
+    if faults is None or faults.verdict != Verdict.UNKNOWN:
+        return results
+    message = "the expected anomaly did not occur, but it may need a fault that did not happen"
+    excused = {
+        name: replace(result, verdict=Verdict.UNKNOWN, message=message, findings=faults.findings)
+        for name, result in results.items()
+        if result.verdict == Verdict.VALID and get_expected_verdict(name, expect) == Verdict.INVALID
+    }
+    return {**results, **excused}
 
 
 def _separate_gaps_from_violations(results: Mapping[str, CheckResult]) -> dict[str, CheckResult]:
