@@ -711,6 +711,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         hold_expired: Whether that node was released because the fault took too long.
         absent: The programs that the package may have removed, and that have not joined again.
         is_unconfirmed: Whether a skipped fault sent a request whose outcome is unknown.
+        lacks_target: Whether a skipped fault found nothing to act on, and may be attempted again.
         spread: For a fault that hit several nodes together, an upper bound on the time between its
             effects on the first and the last of them, in nanoseconds.
     """
@@ -733,4 +734,5 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     hold_expired: bool = False
     absent: tuple[NodeId, ...] = ()
     is_unconfirmed: bool = False
+    lacks_target: bool = False
     spread: Nanos = 0

@@ -52,7 +52,7 @@ class BackupRestoreNemesis:
 
     def _backup(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
         """Yield the action that takes a backup on one of the nodes that `op` targets."""
-        nodes, self._skip_reason = target.select_nodes(op, view, rng, view.is_running)
+        nodes, self._skip_reason = target.select_running_nodes(op, view, rng)
         for node in rng.sample(nodes, min(len(nodes), 1)):
             if (yield Backup(node)).applied:
                 self._nodes = view.nodes

@@ -76,7 +76,7 @@ class ClockNemesis(NodeFaultNemesis):
         if op.f != self._start_f:
             return [ResetClock(node) for node in self._affected]
         skewed = {node for node, fault in view.node_faults if fault == CLOCK_SKEWED}
-        nodes, self.skip_reason = target.select_nodes(
+        nodes, self.skip_reason = target.select_running_nodes(
             op, view, rng, lambda node: view.is_running(node) and node not in skewed
         )
         return [self._make_action(node, rng) for node in nodes]

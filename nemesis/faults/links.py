@@ -21,7 +21,6 @@ from weaklink.nemesis.runtime.target_resolution import (
     explain_no_match,
     list_candidates,
     resolve_groups,
-    resolve_nodes,
 )
 from weaklink.nemesis.targets import (
     GroupsTarget,
@@ -151,7 +150,7 @@ class LinkResolver(Struct, frozen=True):
     def _resolve_groups(
         self, target: GroupsTarget, view: ClusterView, rng: Random
     ) -> SelectedLinks:
-        groups = resolve_groups(target.groups, view, rng)
+        groups = _choose_groups(target.groups, view, rng)
         if not groups or not all(groups):
             return SelectedLinks()
         if self._is_directed:  # The links among the later groups are not selected.
@@ -179,7 +178,7 @@ class LinkResolver(Struct, frozen=True):
         self, target: NodeSetTarget, view: ClusterView, rng: Random
     ) -> SelectedLinks:
         """Select all links of the targets, including those among them."""
-        nodes = resolve_nodes(target.names, view, rng)
+        nodes = _choose_nodes(target.names, view, rng)
         peers = [*view.nodes, *view.managers]
         if self._adds_clients(target):
             peers.append(CLIENTS)
@@ -196,10 +195,13 @@ class LinkResolver(Struct, frozen=True):
         match target.names:
             case [TargetName(NameKind.COUNT, "majority")] if not self._is_directed:
                 # Draw the smaller side, so that a seed gives the same split as for `minority`.
-                spared = rng.sample(view.nodes, (len(view.nodes) - 1) // 2)
-                nodes = tuple(sorted(node for node in view.nodes if node not in spared))
+                running = list(filter(view.is_running, view.nodes))
+                spared_count = (len(view.nodes) - 1) // 2
+                if len(running) < spared_count:
+                    return {}, ()
+                nodes = tuple(sorted(set(view.nodes) - set(rng.sample(running, spared_count))))
             case names:
-                nodes = resolve_nodes(names, view, rng)
+                nodes = _choose_nodes(names, view, rng)
         all_nodes = (*view.nodes, *view.managers)
         if all(name.kind is NameKind.PRIMARIES for name in target.names):
             # These are also separated from each other.
@@ -237,6 +239,21 @@ class LinkResolver(Struct, frozen=True):
         return replace(selected, links=links, description=description)
 
 
+def _choose_groups(
+    groups: Sequence[Sequence[TargetName]], view: ClusterView, rng: Random
+) -> list[tuple[NodeId, ...]]:
+    """Resolve `groups`, with running nodes for the counts. `all` also includes the other nodes."""
+    has_all = any(name.word == "all" for group in groups for name in group)
+    return resolve_groups(groups, view, rng, None if has_all else view.is_running)
+
+
+def _choose_nodes(
+    names: Sequence[TargetName], view: ClusterView, rng: Random
+) -> tuple[NodeId, ...]:
+    groups = _choose_groups([names], view, rng)
+    return groups[0] if groups else ()
+
+
 def explain_no_links(target: Target, view: ClusterView) -> str:
     """Return why `LinkResolver.resolve` has found no links for `target`."""
     match target:
@@ -247,8 +264,10 @@ def explain_no_links(target: Target, view: ClusterView) -> str:
             if vacant:
                 return explain_no_match(vacant[:1])
             return f"both ends of {target.encode()} are the same node now"
-        case NodeSetTarget(names) if len(names) > 1 or not list_candidates(names[0], view):
+        case NodeSetTarget(names) if len(names) > 1 or not _choose_nodes(names, view, Random(0)):
             return explain_no_match(names)
+        case ShapeTarget() if not any(map(view.is_running, view.nodes)):
+            return "no node is running"
     if len(view.nodes) == 1:
         return f"1 node is too few for {target.encode()}"
     return f"{len(view.nodes)} nodes are too few for {target.encode()}"
@@ -296,7 +315,10 @@ def _build_shape(
         return majorities_ring_grudge(view.nodes, rng), ()
     if target.name.word == "bridge":
         return bridge_grudge(view.nodes, rng), ()
-    node = rng.choice(view.nodes)
+    running = list(filter(view.is_running, view.nodes))
+    if not running:
+        return {}, ()
+    node = rng.choice(running)
     others = [other for other in (*view.nodes, *view.managers) if other != node]
     return one_way_grudge(node, others, rng), (node,)
 

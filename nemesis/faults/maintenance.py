@@ -28,7 +28,7 @@ class MaintenanceNemesis:
         """Return a request for each target. The end of the fault needs no action."""
         if op.f != START:
             return []
-        nodes, self._skip_reason = target.select_nodes(op, view, rng, view.is_running)
+        nodes, self._skip_reason = target.select_running_nodes(op, view, rng)
         return [
             RunAdminOp(invoke(MAINTENANCE, node, key=self._task, process=NEMESIS)) for node in nodes
         ]

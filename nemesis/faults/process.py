@@ -13,7 +13,15 @@ from random import Random
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import catalog
-from weaklink.nemesis.actions import Action, ClusterView, KillNode, PauseNode, ResumeNode, StartNode
+from weaklink.nemesis.actions import (
+    Action,
+    ClusterView,
+    KillNode,
+    PauseNode,
+    PowerFailure,
+    ResumeNode,
+    StartNode,
+)
 from weaklink.nemesis.faults import target
 from weaklink.nemesis.faults.base import NodeFaultNemesis
 from weaklink.nemesis.faults.options import FaultDefinition, TargetedOptions
@@ -40,16 +48,16 @@ class ProcessNemesis(NodeFaultNemesis):
         self._make_undo_action = make_undo_action
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Return the actions that kill, stop or pause the targets, or that heal all affected nodes.
-
-        Targets that this fault already affects are skipped.
-        """
+        """Return the actions that kill, stop or pause the targets, or that heal them."""
         self._affected = tuple(
             node for node in self._affected if self._is_still_affected(node, view)
         )
         if op.f != self._start_f:
             return [self._make_undo_action(node) for node in self._affected]
-        nodes, no_target_reason = target.select_nodes(op, view, rng, view.is_running)
+        may_be_paused = not self.required_actions.isdisjoint((KillNode, PowerFailure))
+        nodes, no_target_reason = target.select_running_nodes(
+            op, view, rng, may_be_paused=may_be_paused
+        )
         self.skip_reason = (
             f"the fault already affects {' '.join(nodes)}" if nodes else no_target_reason
         )

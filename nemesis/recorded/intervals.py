@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import History
+from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import WATCH, Op
 from weaklink.nemesis.actions import KILL_POINT, FaultReport
 from weaklink.nemesis.catalog import (
@@ -64,6 +65,7 @@ class NemesisEvent(Struct, frozen=True):
         step_reached_at: When the driver reached the step of a `step` fault, and disrupted it.
         delay: How long the operation waited.
         delayed_by: The package that it last waited for, "" for its own, or `KILL_POINT`.
+        waited_because: Why its earlier attempts found no target, if there were any.
         remaining: The nodes that a rolling fault has yet to reach.
         groups: For a network fault with `groups`, the nodes of each group.
         holds_for: The longest time for which the fault holds a message or a sync.
@@ -88,6 +90,7 @@ class NemesisEvent(Struct, frozen=True):
     step_reached_at: Nanos | None = None
     delay: Nanos = 0
     delayed_by: str = ""
+    waited_because: str = ""
     remaining: tuple[str, ...] = ()
     groups: Sequence[Sequence[str]] = ()
     holds_for: Nanos = 0
@@ -116,6 +119,8 @@ class NemesisEvent(Struct, frozen=True):
         cause = f"the fault {self.delayed_by}" if self.delayed_by else "its previous injection"
         if self.delayed_by == KILL_POINT:
             cause = "the program to send a message or change a file"
+        if self.waited_because:
+            cause = f"its target ({self.waited_because})"
         return (
             f"{format_duration(self.delay)} late, after waiting for {cause}" if self.delay else ""
         )
@@ -206,12 +211,18 @@ def nemesis_events(history: History) -> list[NemesisEvent]:
 
 
 def _parse_nemesis_events(history: History) -> list[NemesisEvent]:
-    events = []
+    """Return the events. Of the attempts of a fault that waited for its target, the last counts."""
+    events: dict[int, NemesisEvent] = {}  # By the position of the invocation.
+    latest_by_package: dict[str, int] = {}
     for i in history.fault_positions:
         j = history.partner[i]
         if not 0 <= j < i:
-            events.append(_make_event(history.ops[i], history.ops[j] if j > i else None))
-    return events
+            events[i] = _make_event(history.ops[i], history.ops[j] if j > i else None)
+            package = find_package_name(history.ops[i])
+            if events[i].waited_because and package in latest_by_package:
+                del events[latest_by_package[package]]
+            latest_by_package[package] = i
+    return list(events.values())
 
 
 def _describe_hold(report: dict[str, Any]) -> str:
@@ -239,7 +250,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     request = invocation.value if isinstance(invocation.value, dict) else {}
     is_step = invocation.f == STEP.start_op
     delays = []
-    if "package" in request:
+    if "package" in request and not report.get("lacks_target"):
         delays.append(request.get("delay"))
         if completion is not None:
             delays.append(report.get("delay"))
@@ -261,6 +272,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         step_reached_at=request.get("trigger_time") if is_step else None,
         delay=sum(delay for delay in delays if isinstance(delay, int)),
         delayed_by=str(report.get("delayed_by") or ""),
+        waited_because=str(request.get("waited_because", "")),
         remaining=tuple(map(str, remaining)) if isinstance(remaining, list | tuple) else (),
         groups=report.get("groups", ()) if "package" in request else (),
         absent=report.get("absent", ()) if "package" in request else (),

@@ -18,6 +18,8 @@ from weaklink.nemesis.targets import NameKind, TargetName
 
 NodeFilter = Callable[[NodeId], bool]
 
+PRIMARY_ROLES = ("leader", "head")
+
 # The names that can use any node that is left come last. All other kinds have the rank 1.
 _RESOLUTION_RANK = {NameKind.NODE: 0, NameKind.PRIMARIES: 2, NameKind.COUNT: 3, NameKind.OTHERS: 4}
 
@@ -48,16 +50,18 @@ def resolve_groups(
     rng: Random,
     is_eligible: NodeFilter | None = None,
 ) -> list[tuple[NodeId, ...]]:
-    """Return the sorted nodes of each group, or [] if any name matches no node.
+    """Return the sorted nodes of each group, or [] if any name cannot have all its nodes.
 
     Each role and count selects nodes that no other name has selected. A role that has no such
     holder is also satisfied by a node that its own group names, as in `[n1, leader]` when n1 leads.
+    No node is in two groups.
 
     Args:
         groups: The names in each group.
         view: The current state of the cluster.
         rng: Chooses the nodes for counts, and among the holders of a role.
         is_eligible: Limits the choice for a count, whose size is still relative to all replicas.
+            A role prefers an eligible holder.
     """
     entries = [(index, name) for index, group in enumerate(groups) for name in group]
     entries.sort(key=lambda entry: _RESOLUTION_RANK.get(entry[1].kind, 1))
@@ -67,7 +71,7 @@ def resolve_groups(
         if not nodes and name.kind is NameKind.ROLE:
             named = {other.word for other in groups[index] if other.kind is NameKind.NODE}
             nodes = [node for node in list_candidates(name, view) if node in named]
-        if not nodes:
+        if not nodes or any(group_of.get(node, index) != index for node in nodes):
             return []
         group_of.update(dict.fromkeys(nodes, index))
     return [
@@ -85,12 +89,12 @@ def _choose_nodes(
 ) -> Sequence[NodeId]:
     candidates = list_candidates(name, view)
     free = [node for node in candidates if node not in taken]
+    eligible = list(filter(is_eligible, free)) if is_eligible else free
     match name.kind:
         case NameKind.ROLE:
-            return [rng.choice(free)] if free else []
+            return [rng.choice(eligible or free)] if free else []
         case NameKind.COUNT:
-            pool = list(filter(is_eligible, free)) if is_eligible else free
-            return _sample_count(name.word, candidates, pool, view, rng)
+            return _sample_count(name.word, candidates, eligible, view, rng)
         case NameKind.OTHERS:
             return free
     return candidates
@@ -99,15 +103,18 @@ def _choose_nodes(
 def _sample_count(
     keyword: str, replicas: Sequence[NodeId], pool: list[NodeId], view: ClusterView, rng: Random
 ) -> list[NodeId]:
+    """Choose as many nodes of `pool` as a count stands for, or none. `all` takes the whole pool."""
     if keyword == QUORUM_SAFE:
-        disturbed = view.isolated | view.in_transition
+        disturbed = view.isolated | view.in_transition | view.removed
         unavailable = {node for node in replicas if not view.is_running(node) or node in disturbed}
         if len(unavailable) >= (len(replicas) - 1) // 2:
-            # One more failure would cost the majority, so only unavailable nodes qualify.
-            pool = [node for node in pool if node in unavailable]
+            return []  # One more failure would cost the majority.
+        pool = [node for node in pool if node not in unavailable]
 
+    count = len(pool) if keyword == "all" else resolve_count(keyword, len(replicas))
+    if count > len(pool):
+        return []
     # Avoid nodes that are in transition, if there are enough others.
-    count = min(resolve_count(keyword, len(replicas)), len(pool))
     settled = [node for node in pool if node not in view.in_transition]
     return rng.sample(settled if len(settled) >= count else pool, count)
 
@@ -125,7 +132,7 @@ def list_candidates(name: TargetName, view: ClusterView) -> Sequence[NodeId]:
         case NameKind.ROLE:
             return _find_role_holders(name, replicas, view)
         case NameKind.PRIMARIES:
-            leaders = {node for node, role in view.roles.items() if role.name in ("leader", "head")}
+            leaders = {node for node, role in view.roles.items() if role.name in PRIMARY_ROLES}
             return [node for node in replicas if node in leaders and node in view.up]
     return ()  # A reference remains only if its fault has affected no node.
 
@@ -160,6 +167,8 @@ def explain_no_match(names: Sequence[TargetName]) -> str:
             return f"the fault {label} affected no node"
         case [TargetName(NameKind.PRIMARIES)]:
             return "no node is a primary"
-        case [_]:
-            return "no eligible node is left"
+        case [TargetName(NameKind.COUNT, word)] if word == QUORUM_SAFE:
+            return "no majority would remain"
+        case [name]:
+            return f"too few nodes are available for {name}"
     return f"there are too few nodes for {' and '.join(map(str, names))} now"

@@ -18,6 +18,7 @@ from weaklink.harness.generator.threads import AnyGenerator
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.op import NEMESIS, Op
 from weaklink.nemesis.runtime.triggers import END_SUFFIX
+from weaklink.nemesis.schedule.target_wait import lacks_target
 from weaklink.nemesis.targets import NameKind, NodesByName, Target, list_names
 
 
@@ -64,7 +65,7 @@ class FaultChains(Struct, frozen=True):
         """Pass on a history event, and begin the schedules that were waiting for it."""
         running = self.running.update(ctx, event)
         label = None
-        if event.process == NEMESIS and is_fault_report(event):
+        if event.process == NEMESIS and is_fault_report(event) and not lacks_target(event):
             label = self.labels.get(find_package_name(event))
         if label is None:
             return self if running is self.running else replace(self, running=running)

@@ -26,6 +26,7 @@ from weaklink.nemesis.actions import (
 from weaklink.nemesis.faults import target
 from weaklink.nemesis.faults.fault_report import get_package_name
 from weaklink.nemesis.faults.options import FaultConflicts
+from weaklink.nemesis.schedule.target_wait import mark_missing_target
 
 # The faults that use only these actions neither touch a node nor ask the cluster for a change.
 _NodelessAction = DropLinks | ShapeLinks | ConnectionFault | HealLinks | StartCommand | AwaitCommand
@@ -121,7 +122,8 @@ class CompositeNemesis:
                 self._dropped_links[action.tag] = action.links
             elif isinstance(action, HealLinks) and result.applied:
                 self._dropped_links.pop(action.tag, None)
-        return self._nemeses[get_package_name(op)].complete_op(op, actions, results)
+        completion = self._nemeses[get_package_name(op)].complete_op(op, actions, results)
+        return completion if actions else mark_missing_target(op, completion)
 
 
 def _may_affect_nodes(nemesis: Nemesis) -> bool:

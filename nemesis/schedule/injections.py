@@ -17,6 +17,7 @@ from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.history.op import INFO, NEMESIS, NODE_REPORT_FS, Op
 from weaklink.nemesis.faults.options import FaultDefinition
 from weaklink.nemesis.runtime.triggers import ScheduleOptions, describe_event, get_trigger_name
+from weaklink.nemesis.schedule.target_wait import Injection
 from weaklink.nemesis.targets import (
     NameKind,
     NodesByName,
@@ -57,7 +58,9 @@ class FaultInjections:
         self, at: Nanos, every: Nanos | None, duration: Nanos | None
     ) -> Iterator[Any]:
         """Inject the fault at the time `at`, and then repeatedly if `every` is given."""
-        inject = partial(self._inject, duration=duration or self._default_duration)
+        inject = partial(
+            self._inject, duration=duration or self._default_duration, max_wait=every or FOREVER
+        )
         first_injection = inject(self._make_start_op(next(self._targets)))
         yield gen.until(at)
         yield from first_injection
@@ -71,7 +74,8 @@ class FaultInjections:
             gap = self._add_jitter(interval)
             duration = min(self._add_jitter(interval), self._default_duration)
             yield gen.sleep(gap)
-            yield from self._inject(self._make_start_op(target), duration)
+            start_op = self._make_start_op(target)
+            yield from self._inject(start_op, duration, 2 * interval, has_due_time=False)
 
     def on_trigger(
         self, triggers: Sequence[str], schedule: ScheduleOptions, duration: Nanos
@@ -153,8 +157,16 @@ class FaultInjections:
             trigger_time=event.time,
         )
 
-    def _inject(self, start_op: Op, duration: Nanos) -> Iterable[Any]:
-        """Return the steps of one injection. `duration` counts from the end of `start_op`."""
+    def _inject(
+        self, start_op: Op, duration: Nanos, max_wait: Nanos = FOREVER, *, has_due_time: bool = True
+    ) -> Iterable[Any]:
+        """Return the steps of one injection, which waits for its target for up to `max_wait`."""
+        list_steps = partial(self._list_steps, duration=duration)
+        injection = Injection(start_op, self.stop_op, list_steps, max_wait, has_due_time)
+        return (injection.attempt(),)
+
+    def _list_steps(self, start_op: Op, duration: Nanos) -> Iterable[Any]:
+        """Return the steps of one attempt. `duration` counts from the end of `start_op`."""
         if self._fault.cycle is not None:
             return self._fault.cycle(start_op, duration, self.stop_op)
         return start_op, gen.sleep(duration), self.stop_op

@@ -49,7 +49,10 @@ def test_clock_bumped_by_another_package_is_skipped() -> None:
     cluster.inject_fault(first, "bump-clock", ["n1"])
     assert cluster.inject_fault(second, "bump-clock", ["n1"]).reason == "n1's clock is already off"
     assert cluster.inject_fault(second, "bump-clock", "all").targets == ("n2", "n3")
-    assert cluster.inject_fault(first, "bump-clock", "one").reason == "no eligible node is left"
+    assert (
+        cluster.inject_fault(first, "bump-clock", "one").reason
+        == "too few nodes are available for one"
+    )
     assert cluster.inject_fault(second, "reset-clock").targets == ("n2", "n3")
     assert cluster.node_faults.active == {("n1", "clock")}
 

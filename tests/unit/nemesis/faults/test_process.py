@@ -90,5 +90,5 @@ def test_already_paused_node_is_not_paused_again():
     cluster = FakeFaultCluster(3)
     fault = make_pause_nemesis()
     cluster.inject_fault(fault, "pause", ["n1"])
-    assert cluster.inject_fault(fault, "pause", ["n1"]).reason == "the fault already affects n1"
+    assert cluster.inject_fault(fault, "pause", ["n1"]).reason == "n1 is paused"
     assert cluster.actions == [PauseNode("n1")]

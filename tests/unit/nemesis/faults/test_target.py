@@ -72,7 +72,8 @@ def test_every_node_is_eventually_selected():
 
 def test_count_target_selects_only_eligible_nodes():
     for seed in range(20):
-        assert set(resolve_target("majority", 5, seed=seed, eligible=["n2", "n4"])) == {"n2", "n4"}
+        assert set(resolve_target("minority", 5, seed=seed, eligible=["n2", "n4"])) == {"n2", "n4"}
+        assert not resolve_target("majority", 5, seed=seed, eligible=["n2", "n4"])
 
 
 @pytest.mark.parametrize("role", ["head", "middle", "tail", "manager"])

@@ -69,10 +69,18 @@ def test_step_without_its_trigger_starts_only_after_a_timeout() -> None:
     assert [op.time // MS for op in list_reports(history)] == [1001, 1202]
 
 
+def test_chain_begins_when_its_first_step_has_found_its_target() -> None:
+    same_nodes = {"fault": "kill", "follows": "old", "targets": "nodes(old)"}
+    history = record(make_plan(FIRST | {"at": "0s"}, same_nodes))
+    partition, kill = list_reports(history)
+    assert partition.value["targets"] == kill.value["targets"] == (list_elections(history)[0].node,)
+
+
 def test_chain_continues_after_a_skipped_step_which_has_no_nodes() -> None:
-    before_election = FIRST | {"at": "0s"}
+    once = {"trigger": "leader", "not_before": "0s", "duration": "1s"}
+    skipped = {"fault": "partition", "label": "old", "groups": [["leader"], ["primaries"]], **once}
     same_nodes = {"fault": "kill", "label": "same", "follows": "old", "targets": "nodes(old)"}
-    history = record(make_plan(before_election, same_nodes, {"fault": "pause", "follows": "same"}))
+    history = record(make_plan(skipped, same_nodes, {"fault": "pause", "follows": "same"}))
     assert [op.f for op in list_reports(history)] == ["pause"]
     assert list_reports(history, "skipped")[1].value["reason"] == "the fault old affected no node"
 
