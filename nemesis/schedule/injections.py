@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.history.op import INFO, NEMESIS, NODE_REPORT_FS, Op
@@ -27,6 +27,8 @@ from weaklink.nemesis.targets import (
     name_nodes,
     parse_name,
 )
+
+MAX_EPISODE_WAIT = 30 * SECOND  # For the target of a fault, which a healthy cluster should have.
 
 
 class FaultInjections:
@@ -142,7 +144,9 @@ class FaultInjections:
     def begin(self, target: Target, duration: Nanos) -> Iterable[Any]:
         """Return the steps with which an episode starts the fault, or all if it has its own."""
         start_op = self._make_start_op(target)
-        return self._inject(start_op, duration) if self.has_own_cycle else (start_op,)
+        if self.has_own_cycle:
+            return self._inject(start_op, duration, MAX_EPISODE_WAIT, has_due_time=False)
+        return (Injection(start_op, self.stop_op, lambda op: (op,), MAX_EPISODE_WAIT).attempt(),)
 
     def _make_start_op(self, target: Target, **details: Any) -> Op:
         request = {"package": self._name, "targets": target.encode(), **details}

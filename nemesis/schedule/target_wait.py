@@ -60,7 +60,7 @@ class Injection(Struct, frozen=True):
     stop_op: Op
     list_steps: Callable[[Op], Iterable[Any]]
     max_wait: Nanos
-    has_due_time: bool
+    has_due_time: bool = False
 
     def attempt(self) -> gen.Generator:
         """Return the generator of the injection, beginning with its first attempt."""

@@ -157,12 +157,16 @@ def test_unrelated_fault_does_not_end_the_wait_for_a_start(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("fault", "problem"),
     [
-        ("kill, targets: all", "kill was never applied to n3: it overlapped with `pause` on n3"),
+        (
+            "kill, targets: all, until: 2s",
+            "never applied (n3 is paused): it overlapped with `pause` on n3",
+        ),
+        ("kill, targets: all", None),
         ("kill, targets: all, every: 2s", None),
         ("kill, targets: majority", None),
-        ("bump-clock, targets: [n1, n3]", "bump-clock was never applied to n3: it overlapped"),
+        ("bump-clock, targets: [n1, n3], until: 2s", "never applied (n3 is paused): it overlapped"),
         (
-            "bump-clock, targets: n3",
+            "bump-clock, targets: n3, until: 2s",
             "bump-clock was attempted once but never applied (n3 is paused): it overlapped",
         ),
         ("restart, targets: all, node_interval: 100ms", None),

@@ -118,9 +118,10 @@ def test_wait_ends_at_until() -> None:
 
 
 def test_triggered_fault_does_not_wait() -> None:
-    down = N1_DOWN | {"at": "0s", "duration": "2s"}
-    triggered = {"fault": "pause", "targets": "n1", "trigger": "leader", "duration": "1s"}
-    assert len(list_faults(down, triggered | {"not_before": "0s"})) == 1
+    once = {"trigger": {"sends": "AppendEntries"}, "not_before": "1.5s", "duration": "1s"}
+    _, history = run(N1_DOWN, {"fault": "pause", "targets": "n1", **once})
+    pauses = [event for event in nemesis_events(history) if event.f == "pause"]
+    assert [(event.state, event.reason) for event in pauses] == [("skipped", "n1 is down")]
 
 
 @pytest.mark.parametrize("schedule", [{"interval": "300ms"}, {"every": "500ms", "duration": 0.1}])
