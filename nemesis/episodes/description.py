@@ -9,6 +9,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.episodes.visits import group_episodes, list_visits
+from weaklink.nemesis.targets import TARGET_KEYS, TOGETHER
 
 
 def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
@@ -43,10 +44,16 @@ def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
 
 
 def _describe_fault(fault: ComponentSpec, *, is_first: bool) -> str:
-    hidden = ("episode", "targets") if is_first else ("episode",)
+    hidden = ("episode", *TARGET_KEYS) if is_first else ("episode",)
     options = [
-        f"{key}: {str(value).lower() if isinstance(value, bool) else value}"
+        f"{key}: {_format_value(value)}"
         for key, value in fault.options.items()
         if key not in hidden
     ]
     return f"{fault.name} ({', '.join(options)})" if options else fault.name
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, dict) and TOGETHER in value:
+        return join_with_conjunction(value[TOGETHER], "and")
+    return str(value).lower() if isinstance(value, bool) else str(value)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -14,9 +14,11 @@ from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
-from weaklink.nemesis.episodes.visits import list_default_targets
+from weaklink.nemesis.episodes.visits import list_default_targets, list_tested_services
+from weaklink.nemesis.targets import TOGETHER
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
 
@@ -41,16 +43,36 @@ class StandardEpisode(Struct, frozen=True):
         faults: Its faults, without which it is left out.
         preparation: A fault that precedes them, if it can be injected, to widen a race.
         min_nodes: The fewest nodes on which it makes sense.
+        min_replicas: The same for the nodes of the first service.
     """
 
     name: str
     faults: tuple[ComponentSpec, ...]
     preparation: ComponentSpec | None = None
     min_nodes: int = 1
+    min_replicas: int = 1
 
 
 def _fault(name: str, duration: str = "", **options: Any) -> ComponentSpec:
     return ComponentSpec(name, {**options, "duration": duration} if duration else options)
+
+
+def _count_nodes(system: System) -> int:
+    """Return how many nodes are under test, in all services."""
+    services = list_tested_services(system)
+    return sum(len(system.services[name]) for name in services) or len(system.nodes)
+
+
+def _list_replicas(system: System) -> Sequence[NodeId]:
+    """Return the nodes of the first service, which gets the episodes that have one visit."""
+    services = list_tested_services(system)
+    return system.services[services[0]] if services else system.nodes
+
+
+def _select_all_nodes(system: System) -> str | dict[str, list[str]]:
+    """Return the target for all nodes under test. `all` means only the clients' service."""
+    services = list_tested_services(system)
+    return {TOGETHER: services} if services else "all"
 
 
 def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
@@ -60,6 +82,7 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
         timeout = system.client_settings.timeout
     # A node that forwards a request gives up a little before its client does.
     lag = {"delay": _format(0.9 * timeout), "clients": False}
+    all_nodes = _select_all_nodes(system)
 
     # An old leader runs beside a new one, and its clients stay with it.
     yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
@@ -71,35 +94,38 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     # It dies with updates that no other node has.
     slow_outbound = _fault("slow", "500ms", direction="outbound", **lag)
     yield StandardEpisode(
-        "crash", (_fault("kill", "200ms"),), slow_outbound if len(system.nodes) > 1 else None
+        "crash", (_fault("kill", "200ms"),), slow_outbound if _count_nodes(system) > 1 else None
     )
     # It recovers from a damaged log, and has much to catch up on.
     slow_disk = _fault("slow-disk", "700ms", delay="300ms")
     yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), slow_disk)
     # All nodes start together, so one that is behind can stand for election.
-    crash_all = (_fault("partition", "300ms"), _fault("kill", "200ms", targets="all"))
+    crash_all = (_fault("partition", "300ms"), _fault("kill", "200ms", targets=all_nodes))
     yield StandardEpisode("crash-all", crash_all, min_nodes=2)
     # No node has more than what it has synced.
-    slow_disks = _fault("slow-disk", "700ms", delay="100ms", targets="all")
-    power_failure = _fault("lose-unsynced", "200ms", targets="all")
+    slow_disks = _fault("slow-disk", "700ms", delay="100ms", targets=all_nodes)
+    power_failure = _fault("lose-unsynced", "200ms", targets=all_nodes)
     yield StandardEpisode("power-failure", (power_failure,), slow_disks)
-    restart = _fault("restart", targets="all", node_interval="500ms")
+    restart = _fault("restart", targets=all_nodes, node_interval="500ms")
     yield StandardEpisode("rolling-restart", (restart,))
 
 
 def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     """Yield an episode for each other fault that a system may declare. Each has one visit."""
-    targets = [str(name) for name in list_default_targets(system)]
-    first = {"targets": targets[0]}
+    targets = list_default_targets(system)
+    first = {"targets": str(targets[0])}
+    prefix = f"{targets[0].service}." if targets[0].service else ""
     limits = system.capabilities.tolerated_faults
 
-    def single(name: str, fault: ComponentSpec, min_nodes: int = 1) -> StandardEpisode:
-        return StandardEpisode(name, (fault,), min_nodes=min_nodes)
+    def single(name: str, fault: ComponentSpec, min_replicas: int = 1) -> StandardEpisode:
+        return StandardEpisode(name, (fault,), min_replicas=min_replicas)
 
     # Two nodes lose each other, but not the rest. Followers may have no link between them.
     cut: dict[str, Any] = {"targets": "bridge"}
-    if targets[:2] == ["leader", "follower"]:
-        cut = {"links": [targets[:2]]}
+    if list_tested_services(system):  # A link cannot end at the role of a service.
+        cut = {"links": [list(_list_replicas(system)[:2])]}
+    elif [name.word for name in targets[:2]] == ["leader", "follower"]:
+        cut = {"links": [["leader", "follower"]]}
     yield single("partial-partition", _fault("partition", "2s", **cut), 3)
     if not isinstance(system, ExternalSystem):  # TCP would hide all of this from a program.
         effects = {"loss": 0.1, "duplicate": 0.3, "reorder": 0.3, "delay": "20ms", "jitter": "20ms"}
@@ -111,12 +137,12 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     # A lease that is measured on the wall clock outlasts the failover.
     step = _format(limits.get("bump-clock", NO_LIMIT).max_clock_step or DEFAULT_CLOCK_STEP)
     step_back = _fault("bump-clock", "100ms", delta=f"-{step}", **first)
-    isolation = (_fault("partition", "1s"),) if len(system.nodes) > 1 else ()
+    isolation = (_fault("partition", "1s"),) if _count_nodes(system) > 1 else ()
     yield StandardEpisode("clock-back", (step_back, *isolation))
     step = _format(limits.get("strobe-clock", NO_LIMIT).max_clock_step or 200 * MS)
     yield single("clock-strobe", _fault("strobe-clock", delta=step, **first))
 
-    yield single("transfer", _fault("transfer", targets="follower"), 2)
+    yield single("transfer", _fault("transfer", targets=f"{prefix}follower"), 2)
     if isinstance(system, ExternalSystem) and system.capabilities.maintenance_tasks:
         task = system.capabilities.maintenance_tasks[0]
         yield single("maintenance", _fault("maintenance", task=task, **first))
@@ -134,7 +160,7 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     # The damage may last, so this comes last.
     limit = limits.get("corrupt-file", NO_LIMIT)
     mode = {"mode": limit.modes[0]} if limit.modes else {}
-    damage = _fault("corrupt-file", targets="one", **_select_files(limit), **mode)
+    damage = _fault("corrupt-file", targets=f"{prefix}one", **_select_files(limit), **mode)
     yield single("corrupt-file", damage, 3)
 
 
@@ -176,9 +202,9 @@ def expand_standard_test(
 
     for episode in list_standard_episodes(system):
         names = {get_fault_type(fault.name, fault.options).name for fault in episode.faults}
-        if episode.name in excluded or len(system.nodes) < episode.min_nodes:
+        if episode.name in excluded or _count_nodes(system) < episode.min_nodes:
             continue
-        if not names <= expected:
+        if not names <= expected or len(_list_replicas(system)) < episode.min_replicas:
             continue
         if reason := _find_reason(episode, explain_excluded):
             excluded[episode.name] = reason
@@ -227,7 +253,7 @@ def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> st
         if "kill" not in {entry.fault for entry in plan.fuzz.list_tolerated()}:
             return _NO_STORAGE
     limit = capabilities.tolerated_faults.get(fault_type.name, NO_LIMIT)
-    if limit.minority_only and fault.options.get("targets") == "all":
+    if limit.minority_only and fault.options.get("targets") == _select_all_nodes(system):
         return limit.description or f"The plan tolerates `{fault_type.name}` only on a minority."
     return ""
 

@@ -8,6 +8,7 @@ from itertools import groupby
 from msgspec import Struct
 
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
@@ -17,6 +18,7 @@ from weaklink.nemesis.targets import (
     TARGET_KEYS,
     NameKind,
     NodeSetTarget,
+    PairsTarget,
     Target,
     TargetName,
     parse_targets,
@@ -42,7 +44,8 @@ class EpisodeVisit(Struct, frozen=True):
     @property
     def target_text(self) -> str:
         """The target in a few words, such as "leader"."""
-        return " ".join(map(str, self.target.names))
+        separator = " - " if isinstance(self.target, PairsTarget) else ", "
+        return separator.join(map(str, self.target.names))
 
 
 def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:
@@ -72,12 +75,29 @@ def has_own_targets(fault: ComponentSpec) -> bool:
     return not fault.options.keys().isdisjoint(TARGET_KEYS)
 
 
+def list_tested_services(system: System) -> list[str]:
+    """Return the services that episodes visit, or none if the system has only one.
+
+    Shards and replicated services come first, because some episodes visit only one target.
+    """
+    if len(system.services) < 2 or not isinstance(system, ExternalSystem):
+        return []
+    auxiliaries = system.auxiliaries if isinstance(system, MultiServiceSystem) else {}
+    shards = system.capabilities.shard_services
+    return sorted(
+        (name for name in system.services if name not in auxiliaries),
+        key=lambda name: (name not in shards, len(system.services[name]) < 3),
+    )
+
+
 def list_default_targets(system: System) -> list[TargetName]:
     """Return each role of each service, or each of its nodes if it reports no roles."""
-    if len(system.services) < 2 or not isinstance(system, ExternalSystem):
+    services = list_tested_services(system)
+    if not services or not isinstance(system, ExternalSystem):
         return _list_service_targets("", system.nodes, system.managers, system.roles)
     targets = []
-    for service, nodes in system.services.items():
+    for service in services:
+        nodes = system.services[service]
         replicas = system.service_of(nodes[0])
         targets += _list_service_targets(service, nodes, (), replicas.roles)
     return targets
