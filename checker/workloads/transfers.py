@@ -95,8 +95,8 @@ def _explain(account: str, change: UnexplainedChange) -> Violation:
     after = change.after
     expectation = change.describe_expectation("transfer")
     headline = (
-        f"a transfer was lost, undone or repeated: account {account} went from {before.value} to "
-        f"{after.value}, but {expectation}"
+        f"a transfer was lost, undone or repeated: account {account} read {after.value}, but "
+        f"{expectation}"
     )
     message = (
         f"{format_process(after.call)} read {after.value} in account {account} after "

@@ -208,8 +208,8 @@ families:
       - kind: counter-unexplained
         title: Counter with an unexplained change
         text: >
-          The counter rose by more than the adds between the two reads. An earlier add got no answer,
-          and may have taken effect late, but its amount does not fit. So one add counted twice.
+          The counter rose by more than the adds between the two reads. An earlier add without an
+          answer may have taken effect late, but its amount does not fit, so one add counted twice.
         source: {command: check, history: counter-unexplained.jsonl, model: increments}
       - kind: wrong-final-sum
         title: Wrong final sum

@@ -135,7 +135,7 @@ def test_pass_counts_the_reads_that_lacked_an_acknowledged_element() -> None:
     stale = check_lost_writes(*start, ("elements", "ok", [2]), *end)
     assert stale.verdict == Verdict.VALID
     assert stale.data["stale_reads"] == 1
-    assert "set-full" in stale.data["statement"]
+    assert "1 earlier read" in stale.data["statement"]
     assert "statement" not in check_lost_writes(*start, ("elements", "ok", [1]), *end).data
 
 

@@ -101,6 +101,9 @@ _SCRIPTS_BY_MODELS: dict[str, list[Script]] = {
     "set jepsen:set set-full g-set": with_keys("add", "read", in_list),
     "broadcast": with_keys("broadcast", "read", in_list),
     "lost-writes": with_keys("add", "elements", in_list),
+    "fresh-reads": [
+        [("add", A, A), ("elements", None, [B]), ("add", 7, 7), ("elements", None, [A, 7])]
+    ],
     "fifo-queue total-queue unordered-queue": with_keys("enqueue", "dequeue"),
     "acked-queue": with_keys("enqueue", "receive"),
     "stack": with_keys("push", "pop"),
@@ -131,7 +134,7 @@ SCRIPTS = {name: s for names, s in _SCRIPTS_BY_MODELS.items() for name in names.
 UNSCRIPTED_MODELS = {
     "availability", "convergence", "g-counter", "pn-counter", "revisions", "sequential", "stats",
     "zookeeper-barrier", "zookeeper-config", "zookeeper-counter", "zookeeper-leader",
-    "zookeeper-lock", "answers",
+    "zookeeper-lock", "answers", "increments", "transfers",
 }  # fmt: skip
 
 

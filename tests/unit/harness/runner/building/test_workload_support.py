@@ -38,6 +38,9 @@ SYSTEMS = [name for name in systems.REGISTRY | systems.EXTERNAL_SYSTEMS if name 
 REQUIRED_OPTIONS: dict[str, dict[str, Any]] = {
     "register": {"cas_ratio": 0, "cold_ratio": 0},
     "cas-register": {"cas_missing_keys": False, "cold_ratio": 0},
+    "set": {"stale_reads": False},
+    "bank": {"stale_reads": False},
+    "counter": {"monotonic_reads": True, "distinct_amounts": True},
 }
 
 
