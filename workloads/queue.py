@@ -104,6 +104,7 @@ class QueueOpGenerator:
     def check_service(self, key: Any) -> ServiceSteps:
         """Enqueue a value and dequeue one, which leaves the backlog as long as it was."""
         enqueue = yield ServiceStep(lambda: self.make_enqueue(key))
+        self._ledger.record(enqueue.invoke)  # The check passes on only its completions.
         # A value may come twice, but the queue must then move on.
         stale = (None, self._last_checked.get(key))
         dequeue = yield ServiceStep(invoke("dequeue", key=key), lambda value: value not in stale)

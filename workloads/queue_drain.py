@@ -45,9 +45,9 @@ class QueueLedger:
         value = value_key(event.value)
         awaited = self.awaited[event.key]
         if event.f == "enqueue":
-            if event.type in (INVOKE, OK) and value not in self.deliveries:
+            if event.type == INVOKE:
                 awaited.add(value)
-            else:
+            elif event.type != OK:
                 awaited.discard(value)
         elif event.type == INFO:
             self.unknown_dequeues[event.key] += 1

@@ -190,7 +190,8 @@ class RegisterOpGenerator:
         """Record the value that an operation observed or wrote, and count it if it wrote."""
         if event.type != OK or not isinstance(event.key, int):
             return
-        value = event.value[1] if event.f == "cas" else event.value
+        # A client need not repeat the arguments in its completion.
+        value = event.value[1] if event.f == "cas" and event.value else event.value
         earlier = self._recent_values.get(event.key, [None])
         self._recent_values[event.key] = [*earlier[1 - MAX_RECENT_VALUES :], value]
         if event.f != "read":
