@@ -133,11 +133,14 @@ class RegisterOpMix(Struct, frozen=True):
         read_ratio: The fraction of operations that are reads.
         write_ratio: The fraction that are writes. The remaining ones are compare-and-sets.
         delete_ratio: The fraction of those writes and compare-and-sets that deletes replace.
+        separate_deletes: Whether half of the keys get no deletes, and the others no
+            compare-and-sets.
     """
 
     read_ratio: float
     write_ratio: float
     delete_ratio: float = 0.0
+    separate_deletes: bool = False
 
 
 class RegisterOpGenerator:
@@ -172,13 +175,23 @@ class RegisterOpGenerator:
         roll = self._rng.random()
         if roll < self._mix.read_ratio:
             return invoke("read", key=self._pool.redirect_read(key))
-        if self._mix.delete_ratio and self._rng.random() < self._mix.delete_ratio:
+        if self._allows_delete(key) and self._rng.random() < self._mix.delete_ratio:
             return invoke("delete", key=key)
         value = next(self._values)
-        if roll < self._mix.read_ratio + self._mix.write_ratio:
+        if roll < self._mix.read_ratio + self._mix.write_ratio or self._is_for_deletes(key):
             return invoke("write", value, key=key)
         expected = self._choose_expected_value(self._recent_values.get(key, [None]))
         return invoke("cas", (expected, value), key=key)
+
+    def _is_for_deletes(self, key: int) -> bool:
+        """Return whether deletes are separate, and `key` is one of those that get them."""
+        generation, slot = divmod(key - 1, len(self._pool.active))
+        return self._mix.separate_deletes and (generation + slot) % 2 == 1
+
+    def _allows_delete(self, key: int) -> bool:
+        if self._mix.separate_deletes:
+            return self._is_for_deletes(key)
+        return self._mix.delete_ratio > 0
 
     def _choose_expected_value(self, recent_values: Sequence[Any]) -> Any:
         """Choose the value that a compare-and-set expects: usually the latest, sometimes older."""
@@ -200,13 +213,13 @@ class RegisterOpGenerator:
     def check_service(self, key: int) -> ServiceSteps:
         """Write a register and read it, with a compare-and-set and a delete if the mix has them."""
         write = yield ServiceStep(lambda: invoke("write", next(self._values), key=key))
-        if self._has_cas:
+        if self._has_cas and not self._is_for_deletes(key):
             # Another session might not have seen the write yet.
             yield ServiceStep(
                 lambda: invoke("cas", (write.invoke.value, next(self._values)), key=key),
                 client=write.invoke.process,
             )
-        if not self._mix.delete_ratio:
+        if not self._allows_delete(key):
             yield from read_key(key)
             return
         # Where reads may be stale, null shows the delete only after a read has found a value.
@@ -280,6 +293,8 @@ class RegisterMixOptions(ReadRoutingOptions):
         delete_ratio: The fraction of updates that delete the register, which then reads as null.
             The default is 0.2 if the system can delete, and is your own or runs episodes.
             Otherwise it is 0.
+        separate_deletes: Send deletes to half of the keys, and compare-and-sets to the others. A
+            key with both can take very long to check. This is the default if either operation is.
         cold_ratio: The fraction of writes and deletes that go to cold keys, which are updated only
             once or twice. The default is 0.15 for your own programs and with episodes, unless the
             plan chooses the keys. Otherwise it is 0.
@@ -291,6 +306,7 @@ class RegisterMixOptions(ReadRoutingOptions):
     keys: Count = 5
     read_ratio: Probability = 0.5
     delete_ratio: Probability | UnsetType = UNSET
+    separate_deletes: bool | UnsetType = UNSET
     cold_ratio: Probability | UnsetType = UNSET
     read_mode: Literal["plain", "sync"] | UnsetType = UNSET
     value_size: ValueSize = 0
@@ -370,7 +386,12 @@ def _build_workload(
     """Build a register workload in which `cas_ratio` of the updates are compare-and-sets."""
     pool = KeyPool(options, REGISTER_WRITES_PER_KEY, rng)
     read_ratio = options.read_ratio
-    mix = RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio), options.delete_ratio or 0.0)
+    mix = RegisterOpMix(
+        read_ratio,
+        (1 - read_ratio) * (1 - cas_ratio),
+        options.delete_ratio or 0.0,
+        separate_deletes=bool(options.separate_deletes and options.delete_ratio and cas_ratio),
+    )
     source = RegisterOpGenerator(pool, mix, rng)
     ops: Any = gen.to_generator(source)
     if cas_ratio or pool.replaces_keys:

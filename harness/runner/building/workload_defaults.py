@@ -66,12 +66,15 @@ def _choose_register_defaults(plan: Plan, system: System) -> dict[str, Any]:
         keyless = system.client_settings.keyless_operations
         if "write" not in keyless:  # Such a `delete` may clear the whole store.
             supports -= keyless
-    defaults = {}
+    defaults: dict[str, Any] = {}
     if "delete" in supports and (has_users_client or plan.has_episodes):
         defaults["delete_ratio"] = DELETE_RATIO
-    is_linearizable_register = plan.workload.name == "register" and not options.get("level")
-    if "cas" in supports and has_users_client and is_linearizable_register:
+    # Compare-and-sets would take keys away from the deletes that a plan asks for.
+    allows_cas = not (options.get("level") or options.get("delete_ratio"))
+    if "cas" in supports and has_users_client and plan.workload.name == "register" and allows_cas:
         defaults["cas_ratio"] = CAS_RATIO
+    if defaults.keys() - options.keys():
+        defaults["separate_deletes"] = True
     if (is_users_program or plan.has_episodes) and _KEY_OPTIONS.isdisjoint(options):
         defaults["cold_ratio"] = COLD_RATIO
     return defaults

@@ -49,7 +49,7 @@ SUBJECTS = {
     "kv": Subject(stores.KvStore, "read write cas append increment"),
     "append": Subject(stores.TxnStore, _TXNS),
     "rw-register": Subject(stores.TxnStore, _TXNS),
-    "register+deletes": Subject(stores.KvStore, "read write delete", _DELETES | _NO_CAS),
+    "register+deletes": Subject(stores.KvStore, "read write delete", _DELETES),
     "cas-register+deletes": Subject(stores.KvStore, "read write cas delete", _DELETES),
     "kv+deletes": Subject(stores.KvStore, "read write cas delete append increment", _DELETES),
     "append+deletes": Subject(stores.TxnStore, f"{_TXNS} deleting-txn", _DELETES),

@@ -42,6 +42,7 @@ def list_requests(workload: Workload) -> list[Op]:
     [
         (make_program(), {}, {}, "cas delete read write"),
         (make_program(), {"cas_ratio": 0, "delete_ratio": 0}, {}, "read write"),
+        (make_program(), {"delete_ratio": 0.1, "keys": 1}, {}, "delete read write"),
         (make_program(), {"level": "causal"}, {}, "delete read write"),
         (make_program(delete={"delete": "/kv"}), {}, {}, "cas read write"),
         ("raft", {}, {}, "read write"),
@@ -55,6 +56,19 @@ def test_register_sends_what_the_client_defines(
     requests = list_requests(build(system, {"name": "register", **options}, **keys))
     assert {op.f for op in requests} == set(operations.split())
     assert all(op.value[0] is not None for op in requests if op.f == "cas")
+
+
+@pytest.mark.parametrize(
+    ("options", "are_separate"), [({}, True), ({"delete_ratio": 0.2, "cas_ratio": 0.5}, False)]
+)
+def test_default_keeps_deletes_and_compare_and_sets_apart(
+    options: dict[str, Any], are_separate: bool
+) -> None:
+    workload = build(make_program(), {"name": "register", **options})
+    requests = list_requests(workload)
+    deleted = {op.key for op in requests if op.f == "delete"}
+    compared = {op.key for op in requests if op.f == "cas"}
+    assert deleted and compared and deleted.isdisjoint(compared) == are_separate
 
 
 def test_added_operations_do_not_count_for_the_thresholds() -> None:
