@@ -10,7 +10,12 @@ from tests.support.builders.histories import build_history
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.base.durations import MS
 from weaklink.nemesis.catalog import CUSTOM, FAULT_TYPES, FaultType
-from weaklink.nemesis.recorded.intervals import find_disturbed_periods, find_fault_intervals
+from weaklink.nemesis.recorded.intervals import (
+    FaultInterval,
+    find_disturbed_periods,
+    find_fault_intervals,
+    find_quorum_losses,
+)
 
 LAST_READ = [(90, 0, "invoke", "read", None), (99, 0, "ok", "read", 1)]
 
@@ -60,3 +65,13 @@ def test_step_fault_disturbs_only_once_its_step_is_reached() -> None:
 def test_failed_upgrade_disturbs_but_skipped_kill_does_not() -> None:
     rows = nemesis_op(10, "upgrade", "skipped"), nemesis_op(30, "kill", "skipped")
     assert sample_disturbed_times(*rows) == [15]
+
+
+@pytest.mark.parametrize(
+    ("f", "is_down"), [("kill", True), ("restart", True), ("replace", True), ("upgrade", False)]
+)
+def test_stopped_node_cannot_help_to_form_a_quorum(f: str, is_down: bool) -> None:
+    fault = FaultInterval(f, f, "", 10, 20, True, f=f, nodes=("n1",))
+    losses = [loss.description for loss in find_quorum_losses([fault], ["n1", "n2"])]
+    assert losses == (["n1 was down"] if is_down else [])
+    assert find_quorum_losses([fault], ["n1", "n2", "n3"]) == []
