@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Hashable, Sequence
 
 from msgspec import Struct, convert
 
@@ -11,6 +12,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.client.served import classify_outcome, is_local
 from weaklink.harness.contracts.service_check import (
+    MIN_FAILURES,
     MIN_RECOVERY_TIME,
     SERVICE_TIMEOUT,
     ServiceReport,
@@ -39,6 +41,7 @@ COOL_DOWN = 300 * MS
 # How long the workload waits to be served after the healing. The service check then takes over.
 COOL_DOWN_TIMEOUT = 2 * SECOND
 MAX_HEAL_ATTEMPTS = 5
+RECENT_UPDATES = 100  # A key that is not among this many updates is no longer in use.
 _TAKES_NODES_OUT = (NodeEffect.ISOLATED, NodeEffect.PAUSED, NodeEffect.DOWN, NodeEffect.ABSENT)
 
 
@@ -62,6 +65,8 @@ class ServiceObserver:
         self._ignored_nodes: Collection[NodeId] = ()
         self._pending: dict[ProcessId, Op] = {}
         self._sends_updates = False
+        self._recent_keys: deque[Hashable] = deque(maxlen=RECENT_UPDATES)
+        self._served_keys: set[Hashable] = set()
 
     def watch(self, ignored_nodes: Collection[NodeId] = ()) -> None:
         """Start over, and from now on disregard what `ignored_nodes` serve."""
@@ -69,6 +74,13 @@ class ServiceObserver:
         self.has_requests = False
         self._ignored_nodes = ignored_nodes
         self._pending.clear()
+        self._recent_keys.clear()
+        self._served_keys.clear()
+
+    def has_stalled_key(self) -> bool:
+        """Return whether clients keep updating a key that has not been served since `watch`."""
+        counts = Counter(key for key in self._recent_keys if key not in self._served_keys)
+        return max(counts.values(), default=0) >= MIN_FAILURES
 
     def record(self, event: Op) -> None:
         """Process the next event of the history."""
@@ -80,11 +92,15 @@ class ServiceObserver:
             self.has_requests = True
             self._sends_updates |= not is_read(event)
             self._pending[event.process] = event
+            if not is_read(event) and self._report.find_node(event) not in self._ignored_nodes:
+                self._recent_keys.append(event.key)
         elif invocation := self._pending.pop(event.process, None):
             node = event.node or self._report.find_node(invocation)
             is_evidence = not (self._sends_updates and is_read(invocation))
-            if is_evidence and node not in self._ignored_nodes:
-                self.has_served |= classify_outcome(event).is_served
+            is_served = classify_outcome(event).is_served
+            if is_evidence and is_served and node not in self._ignored_nodes:
+                self.has_served = True
+                self._served_keys.add(invocation.key)
 
 
 class VisitResult(Struct):
@@ -127,6 +143,7 @@ class EpisodePacer:
         self._warm_up = FIRST_WARM_UP
         self._service_timeout = max(SERVICE_TIMEOUT, plan.recovery_time or 0)
         self._failover_timeout = self._service_timeout
+        self._awaits_all_keys = True
 
     def perform(self, visit: EpisodeVisit, result: VisitResult) -> gen.Generator:
         """Return the operations of a visit, which record in `result` what happens."""
@@ -160,7 +177,9 @@ class EpisodePacer:
             if _takes_nodes_out(fault, target):
                 nodes_out.update(report.targets)
                 yield from self._await_failover(nodes_out, result)
-            yield from self._hold(part.duration)
+            yield from self._hold(part.duration, nodes_out)
+            if result.failover is FailoverOutcome.SERVED:
+                yield from self._hold_for_other_keys(part.duration, nodes_out)
 
         # A preparation ends before the nodes return, so that it does not shape their recovery.
         for package in active:
@@ -198,9 +217,24 @@ class EpisodePacer:
         groups = system.services.values() or [system.nodes]
         return all(2 * len(nodes_out.intersection(group)) < len(group) for group in groups)
 
-    def _hold(self, duration: Nanos) -> Script[None]:
+    def _hold_for_other_keys(self, duration: Nanos, nodes_out: set[NodeId]) -> Script[None]:
+        """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""
+        observer = self._observer
+        if not (self._awaits_all_keys and observer.has_stalled_key()):
+            return
+        if not self._expects_failover(nodes_out):
+            return
+        self._reserve_clients(nodes_out)
+        # If they are never served, they have no failover, and later visits need not wait for one.
+        self._awaits_all_keys = yield from self._await(
+            lambda: not observer.has_stalled_key(), self._failover_timeout
+        )
+        self._reserve_clients(())
+        yield from self._hold(duration, nodes_out)
+
+    def _hold(self, duration: Nanos, nodes_out: set[NodeId]) -> Script[None]:
         """Wait for `duration`, and for longer if no client has sent a request by then."""
-        self._observer.watch()
+        self._observer.watch(nodes_out)
         yield gen.sleep(duration)
         yield from self._await(lambda: self._observer.has_requests, MIN_RECOVERY_TIME)
 
