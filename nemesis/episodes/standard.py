@@ -17,7 +17,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
-from weaklink.nemesis.episodes.visits import list_default_targets, list_tested_services
+from weaklink.nemesis.episodes.visits import group_episodes, list_default_targets, list_tested_services
 from weaklink.nemesis.targets import TOGETHER
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
@@ -258,9 +258,15 @@ def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> st
     return ""
 
 
-def find_unknown_episodes(plan: Plan, system: System) -> Iterator[OptionError]:
-    """Yield an error for each entry of `excluded_episodes` that the standard test does not have."""
+def find_name_errors(plan: Plan, system: System) -> Iterator[OptionError]:
+    """Yield an error for each name of an episode that wrongly is, or is not, a standard one."""
+    if not (plan.has_standard_test or plan.excluded_episodes):
+        return
     names = [episode.name for episode in list_standard_episodes(system)]
+    for name, entries in group_episodes(plan.nemesis):
+        if name in names and plan.has_standard_test:
+            message = f"the standard test has an episode {name!r}: choose another name"
+            yield OptionError(("nemesis", entries[0], "episode"), message, OptionCode.CONFLICT)
     for name in plan.excluded_episodes:
         if name not in names:
             message = f"the standard test has no episode {name!r}: {suggest_spelling(name, names)}"

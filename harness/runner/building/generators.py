@@ -282,9 +282,8 @@ class GeneratorBuilder:
             interval = round(SECOND / self._plan.resolve_rate(built.workload.rate))
             interval = min(max(interval, MIN_CHECK_INTERVAL), MAX_CHECK_INTERVAL)
         is_brief = self._plan.system.name in STATE_MACHINE_SYSTEMS and not self._runs_processes
-        may_load_data = (
-            isinstance(built.system, ExternalSystem) and self._plan.recovery_time is None
-        )
+        is_program = self._is_users_program() or isinstance(built.system, ExternalSystem)
+        may_load_data = is_program and self._plan.recovery_time is None
         settings = ServiceCheckSettings(
             nodes=[node for node in built.nodes if can_name_nodes or node in self._report.homes],
             rounds=BUNDLED_ROUNDS if is_brief else ROUNDS,

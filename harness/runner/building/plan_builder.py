@@ -32,7 +32,7 @@ from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, t
 from weaklink.harness.runner.building.workload_support import find_support_error
 from weaklink.nemesis.actions import STALL_ACTIONS, FailDiskCalls
 from weaklink.nemesis.catalog import get_fault_type
-from weaklink.nemesis.episodes.standard import expand_standard_test, find_unknown_episodes
+from weaklink.nemesis.episodes.standard import expand_standard_test, find_name_errors
 from weaklink.nemesis.episodes.visits import find_episode_errors
 from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
@@ -119,8 +119,8 @@ class PlanBuilder:
         self._faults: list[NemesisPackage] = []
         self._checkers: dict[str, Checker] = {}
         self._errors += find_episode_errors(plan)
-        if self.system is not None and plan.excluded_episodes:
-            self._errors += find_unknown_episodes(plan, self.system)
+        if self.system is not None:
+            self._errors += find_name_errors(plan, self.system)
         self._build()
         if self.system is not None and plan.has_standard_test and not self._errors:
             self._expand_standard_test(self.system)
@@ -215,7 +215,6 @@ class PlanBuilder:
         if not self.plan.nemesis:
             message = "no episode of the standard test is left"
             self._errors.append(OptionError(("nemesis",), message, OptionCode.CONFLICT))
-        self._errors += find_episode_errors(self.plan)
         self._faults = []
         self._build_faults(self._resolved.unbound_system)
 

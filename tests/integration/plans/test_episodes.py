@@ -1,0 +1,186 @@
+"""Episodes follow the pace of the system, and are judged as they end."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.fakes.scripted_store import StoreRequest, run_script
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.system import plugin
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.search.shrinker.episodes import list_episode_excerpts
+from weaklink.harness.search.shrinker.failing_run import make_failing_run
+from weaklink.harness.store.run_result import RunResult
+from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, find_episodes
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
+from weaklink.systems.raft.kv_store import KvReplica, RaftOptions, RaftStore
+
+ISOLATE = {"episode": "isolate", "fault": "partition", "duration": "300ms"}
+CRASH = {"episode": "crash", "fault": "kill", "targets": "n2", "duration": "200ms"}
+PAUSE = {"episode": "pause", "fault": "pause", "targets": "n1", "duration": "200ms"}
+
+
+def make_plan(*nemesis: Any, **keys: Any) -> Plan:
+    plan = {"system": "raft", "workload": "register", "time_limit": "1ms", "concurrency": 12}
+    return load_plan({"name": "episodes", **plan, "nemesis": list(nemesis), **keys})
+
+
+def run(plan: Plan) -> tuple[RunResult, History]:
+    histories = []
+    options = RunOptions(
+        findings_only=True, on_checked=lambda history, _: histories.append(history)
+    )
+    return run_plan(plan, options), histories[0]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("election_timeout_s", [0.3, 3])
+def test_old_leader_runs_beside_a_new_one_however_long_the_failover_takes(
+    election_timeout_s: float,
+) -> None:
+    system = {"name": "raft", "election_timeout": f"{election_timeout_s}s"}
+    result, history = run(make_plan(ISOLATE | {"targets": "leader"}, system=system, rate=30))
+    assert result.exit_code == EXIT_OK
+    (partition,) = find_fault_intervals(history)
+    (episode,) = find_episodes(history)
+    assert episode.outcome.failover is FailoverOutcome.SERVED
+    assert episode.outcome.replicas is ReplicaOutcome.EQUAL
+    assert partition.end - partition.start > election_timeout_s * SECOND / 2
+    assert any(
+        call.is_ok and call.invoke.f == "write"
+        for call in history.calls
+        if partition.start < call.invoke.time < call.end_time < partition.end
+    )
+
+
+def test_later_fault_hits_the_nodes_of_the_first_although_their_role_has_changed() -> None:
+    kill = {"episode": "isolate", "fault": "kill"}
+    _, history = run(make_plan(ISOLATE | {"targets": "leader"}, kill))
+    partition, crash = find_fault_intervals(history)
+    assert crash.nodes == partition.nodes
+    assert partition.start < crash.start < partition.end < crash.end
+
+
+def test_episodes_repeat_until_the_time_limit_but_all_run_once() -> None:
+    def list_names(time_limit: str) -> list[str]:
+        _, history = run(make_plan(CRASH, PAUSE, time_limit=time_limit))
+        return [episode.header.name for episode in find_episodes(history)]
+
+    assert list_names("1ms") == ["crash", "pause"]
+    assert list_names("8s")[:3] == ["crash", "pause", "crash"]
+
+
+def test_same_seed_gives_the_same_history() -> None:
+    plan = make_plan(ISOLATE, CRASH)
+    assert run(plan)[1].ops == run(plan)[1].ops
+
+
+def run_crash(script: Any, *later: Any, **keys: Any) -> tuple[RunResult, History]:
+    keys = {"time_limit": "1ms", "thresholds": {"min_ok_ops": 1}, **keys}
+    return run_script(script, nemesis=[CRASH, *later], **keys)
+
+
+def load_for(seconds: float) -> Any:
+    return lambda request: request.node == "n2" and 0 <= request.age_s < seconds and "loading"
+
+
+@pytest.mark.quick
+def test_run_ends_after_the_episode_from_which_a_node_does_not_recover() -> None:
+    result, history = run_crash(load_for(float("inf")), PAUSE)
+    assert result.results["availability"].has_code("node-stopped-serving")
+    assert [episode.outcome.recovery_time for episode in find_episodes(history)] == [None]
+
+
+def test_slow_recovery_from_any_episode_fails_only_against_a_declared_limit() -> None:
+    assert run_crash(load_for(50), PAUSE)[0].exit_code == EXIT_OK
+    assert run_crash(load_for(12), PAUSE, recovery_time="20s")[0].exit_code == EXIT_OK
+    late, _ = run_crash(load_for(12), PAUSE, recovery_time="6s")
+    assert late.results["availability"].has_code("recovered-late")
+
+
+def test_only_a_restarted_node_gets_time_to_load() -> None:
+    def stall_other_node(request: StoreRequest) -> Any:
+        return request.node == "n3" and 0 <= request.age_s < 50 and "loading"
+
+    assert run_crash(stall_other_node)[0].exit_code == EXIT_FAILED
+
+
+def test_system_without_failover_is_unknown_unless_it_says_so() -> None:
+    system = {"name": "craq", "managers": 1, "ensemble": 0}
+    faults = [CRASH | {"targets": {"together": ["manager", "head"]}}]
+    result, _ = run(make_plan(*faults, system=system, rate=20))
+    assert result.exit_code == EXIT_UNKNOWN
+    assert "min_ok_ops_during_faults: 0" in result.remedy
+    thresholds = {"min_ok_ops_during_faults": 0}
+    assert run(make_plan(*faults, system=system, rate=20, thresholds=thresholds))[0].exit_code == 0
+
+
+def test_workload_without_a_service_check_must_work_again_after_each_episode() -> None:
+    workload = "tests.support.fakes.scripted_store:register_without_sequence"
+    assert run_crash(lambda request: None, PAUSE, workload=workload)[0].exit_code == EXIT_OK
+
+    def refuse_writes(request: StoreRequest) -> Any:
+        return request.is_after and request.op.f == "write" and "unavailable"
+
+    result, history = run_crash(refuse_writes, PAUSE, workload=workload)
+    assert result.exit_code == EXIT_FAILED
+    assert len(find_episodes(history)) == 1
+
+
+@plugin
+class DivergesUntilRestart(RaftStore):
+    """After its first restart, n2 reports other data. A second restart repairs it."""
+
+    def __init__(self, nodes: int) -> None:
+        super().__init__(nodes, RaftOptions())
+        self._starts_of_n2 = 0
+
+    def node(self, node_id: str, rng: Any) -> KvReplica:
+        node = super().node(node_id, rng)
+        self._starts_of_n2 += node_id == "n2"
+        if node_id == "n2" and self._starts_of_n2 == 2:
+            dump = node.dump
+            node.dump = lambda: type(dump())(dump().log, {"lost": True}, "other")
+        return node
+
+
+def test_replicas_are_compared_before_a_later_fault_repairs_them() -> None:
+    system = f"{__name__}:DivergesUntilRestart"
+    result, history = run(make_plan(CRASH, CRASH | {"episode": "again"}, system=system))
+    assert result.results["convergence"].has_code("replicas-diverged")
+    assert [episode.outcome.replicas for episode in find_episodes(history)] == ["different"]
+
+
+def test_shrinking_starts_from_the_episode_that_failed() -> None:
+    plan = make_plan(CRASH, PAUSE, ISOLATE, CRASH | {"episode": "last"})
+    _, history = run(plan)
+    failing = next(each for each in find_episodes(history) if each.header.name == "isolate")
+    excerpts = list_episode_excerpts(make_failing_run(plan, history, None, failing.start + 1))
+    assert [[fault.options["episode"] for fault in each.nemesis] for each in excerpts] == [
+        ["isolate"],
+        ["pause", "isolate"],
+        ["crash", "pause", "isolate"],
+    ]
+
+
+@pytest.mark.parametrize("bug", ["reads-without-round", "ack-before-fsync", "elect-shorter-log"])
+def test_standard_test_finds_a_seeded_bug_from_what_clients_see(bug: str) -> None:
+    plan = {
+        "system": {"name": "raft", "bug": bug},
+        "workload": "register",
+        "nemesis": "standard",
+        "driver_options": {"invariants": False},
+    }
+    assert run(load_plan(plan))[0].exit_code == EXIT_FAILED
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 4, 9])
+def test_standard_test_passes_on_clusters_of_any_size(nodes: int) -> None:
+    assert run(make_plan("standard", nodes=nodes, rate=40))[0].exit_code == EXIT_OK

@@ -1,0 +1,184 @@
+"""Which episodes `nemesis: standard` stands for, and the rules for a plan's own episodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.runner.building.build import build_plan, load_plan
+from weaklink.harness.runner.doctor import host_probes
+from weaklink.harness.runner.plans.plan_description import describe_plan
+from weaklink.harness.search.random_plans import select_base_plans
+from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_fault_type
+from weaklink.nemesis.episodes.standard import list_standard_episodes
+from weaklink.nemesis.episodes.visits import group_episodes, list_visits
+
+PROGRAM = {
+    "command": ["true", "{client}", "{peers}", "{data}"],
+    "client": {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}/{value}"}}},
+}
+CORE = {"isolate", "pause", "slow-replica", "crash", "torn-write", "crash-all", "power-failure"}
+
+
+@pytest.fixture(autouse=True)
+def missing_faults(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """Pretend that this machine can inject every fault but those that the test adds."""
+    missing: set[str] = set()
+    monkeypatch.setattr(
+        host_probes,
+        "explain_unavailable_fault",
+        lambda name, has_relays: "no FUSE" if name in missing else "",
+    )
+    return missing
+
+
+def load(system: Any = "raft", **keys: Any) -> Plan:
+    plan = {"system": system, "workload": "register", "nemesis": "standard"}
+    if system is PROGRAM:
+        plan["driver"] = "live"
+    return load_plan(plan | keys)
+
+
+def list_faults(plan: Plan) -> dict[str, list[str]]:
+    return {
+        name: [plan.nemesis[index].name for index in entries]
+        for name, entries in group_episodes(plan.nemesis)
+    }
+
+
+def list_targets(plan: Plan, episode: str) -> list[str]:
+    visits = list_visits(plan, build_plan(plan).system)
+    return [visit.target_text for visit in visits if visit.name == episode]
+
+
+def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> None:
+    plan = load(PROGRAM)
+    assert list_faults(plan).keys() == CORE | {"rolling-restart", "partial-partition"}
+    assert list_faults(plan)["power-failure"] == ["slow-disk", "lose-unsynced"]
+    assert list_targets(plan, "power-failure") == ["all"]
+    assert not plan.excluded_episodes and not plan.unavailable_episodes
+
+
+@pytest.mark.parametrize("system", ["raft", "craq", "zookeeper"])
+def test_each_fault_that_a_bundled_system_tolerates_has_an_episode(system: str) -> None:
+    plan = load(system)
+    injected = {get_fault_type(fault.name, fault.options).name for fault in plan.nemesis}
+    assert injected == build_plan(plan).system.capabilities.tolerated_faults.keys()
+    assert not plan.excluded_episodes
+
+
+def test_each_fault_that_a_plan_can_declare_has_an_episode() -> None:
+    declarable = {
+        name for name, fault in FAULT_TYPES.items() if fault.tolerance is not Tolerance.SPECIAL
+    }
+    system = build_plan(load("etcd", driver="live")).system
+    injected = {
+        get_fault_type(fault.name, fault.options).name
+        for episode in list_standard_episodes(system)
+        for fault in (*episode.faults, episode.preparation)
+        if fault
+    }
+    assert declarable <= injected
+
+
+def test_declared_fault_adds_its_episode() -> None:
+    assert "full-disk" in list_faults(load(PROGRAM, fuzz={"tolerated_faults": ["fill-disk"]}))
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 3, 5, 9])
+def test_system_without_roles_is_visited_node_by_node(nodes: int) -> None:
+    plan = load(PROGRAM, nodes=nodes)
+    assert list_targets(plan, "pause") == [f"n{number}" for number in range(1, nodes + 1)]
+    assert ("isolate" in list_faults(plan)) == (nodes > 1)
+
+
+@pytest.mark.parametrize(
+    ("system", "nodes", "targets"),
+    [
+        ("raft", 1, ["n1"]),
+        ("raft", 9, ["leader", "follower"]),
+        ("craq", 2, ["head", "leader", "tail", "manager"]),
+    ],
+)
+def test_only_roles_that_some_node_has_are_visited(
+    system: str, nodes: int, targets: list[str]
+) -> None:
+    assert list_targets(load(system, nodes=nodes), "pause") == targets
+
+
+def test_excluded_episode_is_left_out_with_its_reason() -> None:
+    plan = load(PROGRAM, excluded_episodes={"power-failure": "It is a cache."})
+    assert "power-failure" not in list_faults(plan)
+    assert plan.excluded_episodes == {"power-failure": "It is a cache."}
+
+
+def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
+    plan = load(PROGRAM, fuzz={"excluded_faults": {"kill": "It has no disk."}})
+    assert plan.excluded_episodes.keys() == {"crash", "torn-write", "crash-all", "power-failure"}
+
+
+def test_missing_preparation_is_dropped_but_a_missing_fault_is_recorded(
+    missing_faults: set[str],
+) -> None:
+    missing_faults.update(["slow-disk", "torn-write"])
+    plan = load(PROGRAM)
+    assert list_faults(plan)["power-failure"] == ["lose-unsynced"]
+    assert plan.unavailable_episodes.keys() == {"torn-write"}
+
+
+def test_saved_plan_lists_its_episodes_and_loads_unchanged(tmp_path: Path) -> None:
+    plan = load(PROGRAM, excluded_episodes={"pause": "No reason."})
+    path = tmp_path / "plan.yaml"
+    path.write_text(dump_plan(plan))
+    saved = load_plan(path)
+    assert not saved.has_standard_test
+    assert (saved.nemesis, saved.excluded_episodes) == (plan.nemesis, plan.excluded_episodes)
+
+
+def test_own_episode_can_follow_the_standard_test() -> None:
+    own = {"episode": "mine", "fault": "kill", "targets": {"one_of": ["n3", "majority"]}}
+    plan = load(nemesis=["standard", own])
+    assert list(list_faults(plan))[-1] == "mine"
+    assert list_targets(plan, "mine") == ["n3", "majority"]
+
+
+def test_episodes_get_many_clients_unless_the_plan_says_otherwise() -> None:
+    assert [load(nodes=nodes).concurrency for nodes in (1, 3, 9)] == [20, 60, 60]
+    assert load(concurrency=5).concurrency == 5
+
+
+def test_explanation_names_every_episode() -> None:
+    plan = load(PROGRAM, excluded_episodes={"pause": "No reason."})
+    text = "\n".join(describe_plan(plan))
+    assert all(name in text for name in (*list_faults(plan), "No reason."))
+
+
+def test_search_draws_its_own_faults_in_place_of_episodes() -> None:
+    (base,) = select_base_plans([load(PROGRAM)])
+    assert not base.nemesis
+
+
+KILL = {"episode": "a", "fault": "kill"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "path"),
+    [
+        ({"nemesis": ["standard", {"fault": "kill", "at": "1s"}]}, "nemesis.1"),
+        ({"nemesis": [KILL | {"at": "1s"}]}, "nemesis.0.at"),
+        ({"nemesis": [KILL, KILL | {"episode": "b"}, KILL]}, "nemesis.2.episode"),
+        ({"nemesis": [KILL | {"episode": "two words"}]}, "nemesis.0.episode"),
+        ({"nemesis": [{"fault": "standard", "targets": "n1"}]}, "nemesis.0.targets"),
+        ({"nemesis": ["standard", KILL | {"episode": "pause"}]}, "nemesis.1.episode"),
+        ({"excluded_episodes": {"power": "A typo."}}, "excluded_episodes.power"),
+        ({"ops": [{"at": "1s"}]}, "ops"),
+    ],
+)
+def test_mistake_gets_one_error_at_its_key(keys: dict[str, Any], path: str) -> None:
+    with pytest.raises(PlanError) as error:
+        load(**keys)
+    assert [issue.path.replace("[", ".").replace("]", "") for issue in error.value.issues] == [path]
