@@ -30,7 +30,7 @@ from weaklink.nemesis.episodes.visits import EpisodeVisit, has_own_targets
 from weaklink.nemesis.faults.fault_report import NOTHING_TO_HEAL
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
 from weaklink.nemesis.schedule.package import EpisodePart, NemesisPackage
-from weaklink.nemesis.targets import NodeSetTarget, Target, name_nodes
+from weaklink.nemesis.targets import OTHERS, NodeSetTarget, Target, name_nodes
 
 POLL_INTERVAL = 50 * MS
 # For how long the system serves the workload before the first visit, before each later one, and
@@ -162,7 +162,7 @@ class EpisodePacer:
             part = package.episode_part
             assert part is not None
             is_first = index == visit.entries[0]
-            target = visit.target if is_first else _choose_target(fault, part, result)
+            target = visit.target if is_first else self._choose_target(fault, part, result.nodes)
             steps = part.injections.begin(target, part.duration)
             yield PackageThread(gen.to_generator(steps), package.name)
             if part.injections.has_own_cycle:
@@ -187,6 +187,19 @@ class EpisodePacer:
         result.healed_at = self._runner.now
         yield from self._await_service(COOL_DOWN_TIMEOUT)
         yield gen.sleep(COOL_DOWN)
+
+    def _choose_target(
+        self, fault: ComponentSpec, part: EpisodePart, first_nodes: Sequence[NodeId]
+    ) -> Target:
+        """Return the target of a later fault, given the nodes that the first one hit."""
+        if fault.options.get("targets") == OTHERS:
+            system = self._system
+            groups = (*system.services.values(), system.nodes, system.managers)
+            peers = next((group for group in groups if set(group) & set(first_nodes)), system.nodes)
+            return NodeSetTarget(name_nodes(node for node in peers if node not in first_nodes))
+        if has_own_targets(fault) or not first_nodes:
+            return part.injections.draw_target()
+        return NodeSetTarget(name_nodes(first_nodes))
 
     def _await_failover(self, nodes_out: set[NodeId], result: VisitResult) -> Script[None]:
         """Wait until the other nodes serve updates, or until it is clear that they will not."""
@@ -256,13 +269,6 @@ class EpisodePacer:
         while not condition() and self._runner.now < deadline and not self._is_over():
             yield gen.sleep(POLL_INTERVAL)
         return condition()
-
-
-def _choose_target(fault: ComponentSpec, part: EpisodePart, result: VisitResult) -> Target:
-    """Return the target of a later fault: its own, or else the nodes of the first."""
-    if has_own_targets(fault) or not result.nodes:
-        return part.injections.draw_target()
-    return NodeSetTarget(name_nodes(result.nodes))
 
 
 def _takes_nodes_out(fault: ComponentSpec, target: Target) -> bool:

@@ -18,7 +18,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.visits import group_episodes, list_default_targets, list_tested_services
-from weaklink.nemesis.targets import TOGETHER
+from weaklink.nemesis.targets import OTHERS, TOGETHER
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
 
@@ -99,9 +99,13 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     # It recovers from a damaged log, and has much to catch up on.
     slow_disk = _fault("slow-disk", "700ms", delay="300ms")
     yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), slow_disk)
-    # All nodes start together, so one that is behind can stand for election.
-    crash_all = (_fault("partition", "300ms"), _fault("kill", "200ms", targets=all_nodes))
-    yield StandardEpisode("crash-all", crash_all, min_nodes=2)
+    # It is behind, and is the only candidate when the others return.
+    kill_others = _fault("kill", "200ms", targets=OTHERS)
+    yield StandardEpisode(
+        "stale-candidate", (_fault("partition", "300ms"), kill_others), min_nodes=2
+    )
+    # No node has more than what it has handed to the operating system.
+    yield StandardEpisode("crash-all", (_fault("kill", "200ms", targets=all_nodes),), min_nodes=2)
     # No node has more than what it has synced.
     slow_disks = _fault("slow-disk", "700ms", delay="100ms", targets=all_nodes)
     power_failure = _fault("lose-unsynced", "200ms", targets=all_nodes)
@@ -253,7 +257,7 @@ def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> st
         if "kill" not in {entry.fault for entry in plan.fuzz.list_tolerated()}:
             return _NO_STORAGE
     limit = capabilities.tolerated_faults.get(fault_type.name, NO_LIMIT)
-    if limit.minority_only and fault.options.get("targets") == _select_all_nodes(system):
+    if limit.minority_only and fault.options.get("targets") in (_select_all_nodes(system), OTHERS):
         return limit.description or f"The plan tolerates `{fault_type.name}` only on a minority."
     return ""
 

@@ -15,6 +15,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS, QUORUM_SAFE, ROLE_TARGETS
 from weaklink.nemesis.targets import (
     KIND_BY_KEYWORD,
+    OTHERS,
     GroupsTarget,
     GrudgeTarget,
     NameKind,
@@ -70,6 +71,8 @@ def read_targets(
     if selects_links:
         kinds |= {NameKind.SHAPE}
         errors += _find_conflicts(options, targets)
+    elif "episode" in options and options.get("targets") == OTHERS:
+        kinds |= {NameKind.OTHERS}
     for target in targets:
         match target:
             case GroupsTarget():

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
@@ -37,6 +37,7 @@ from weaklink.nemesis.episodes.visits import find_episode_errors
 from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
 from weaklink.nemesis.schedule.package import NemesisPackage
+from weaklink.nemesis.targets import OTHERS
 from weaklink.nemesis.validation.limits import may_destroy_data
 from weaklink.nemesis.validation.support import check_fault
 from weaklink.nemesis.validation.targets import TargetScope
@@ -204,7 +205,10 @@ class PlanBuilder:
         plan = self.plan
 
         def explain_unsupported(fault: ComponentSpec) -> str:
-            alone = replace(fault, options={"episode": "trial", **fault.options})
+            options = {"episode": "trial", **fault.options}
+            if options.get("targets") == OTHERS:  # They depend on an earlier fault.
+                del options["targets"]
+            alone = ComponentSpec(fault.name, options)
             errors = PlanBuilder(self._resolved.with_changes(nemesis=(alone,))).errors
             return errors[0].message if errors else ""
 

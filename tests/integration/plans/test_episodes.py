@@ -68,6 +68,12 @@ def test_later_fault_hits_the_nodes_of_the_first_although_their_role_has_changed
     assert partition.start < crash.start < partition.end < crash.end
 
 
+def test_others_are_the_peers_of_the_first_faults_nodes() -> None:
+    kill = {"episode": "isolate", "fault": "kill", "targets": "others"}
+    _, history = run(make_plan(ISOLATE | {"targets": "n2"}, kill))
+    assert [set(fault.nodes) for fault in find_fault_intervals(history)] == [{"n2"}, {"n1", "n3"}]
+
+
 def test_episodes_repeat_until_the_time_limit_but_all_run_once() -> None:
     def list_names(time_limit: str) -> list[str]:
         _, history = run(make_plan(CRASH, PAUSE, time_limit=time_limit))
@@ -91,7 +97,6 @@ def load_for(seconds: float) -> Any:
     return lambda request: request.node == "n2" and 0 <= request.age_s < seconds and "loading"
 
 
-@pytest.mark.quick
 def test_run_ends_after_the_episode_from_which_a_node_does_not_recover() -> None:
     result, history = run_crash(load_for(float("inf")), PAUSE)
     assert result.results["availability"].has_code("node-stopped-serving")
@@ -170,7 +175,7 @@ def test_shrinking_starts_from_the_episode_that_failed() -> None:
     ]
 
 
-@pytest.mark.parametrize("bug", ["reads-without-round", "ack-before-fsync", "elect-shorter-log"])
+@pytest.mark.parametrize("bug", ["reads-without-round", "ack-before-fsync", "minority-quorum"])
 def test_standard_test_finds_a_seeded_bug_from_what_clients_see(bug: str) -> None:
     plan = {
         "system": {"name": "raft", "bug": bug},

@@ -57,7 +57,11 @@ def list_targets(plan: Plan, episode: str) -> list[str]:
 
 def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> None:
     plan = load(PROGRAM)
-    assert list_faults(plan).keys() == CORE | {"rolling-restart", "partial-partition"}
+    assert list_faults(plan).keys() == CORE | {
+        "stale-candidate",
+        "rolling-restart",
+        "partial-partition",
+    }
     assert list_faults(plan)["power-failure"] == ["slow-disk", "lose-unsynced"]
     assert list_targets(plan, "power-failure") == ["all"]
     assert not plan.excluded_episodes and not plan.unavailable_episodes
@@ -118,7 +122,13 @@ def test_excluded_episode_is_left_out_with_its_reason() -> None:
 
 def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
     plan = load(PROGRAM, fuzz={"excluded_faults": {"kill": "It has no disk."}})
-    assert plan.excluded_episodes.keys() == {"crash", "torn-write", "crash-all", "power-failure"}
+    assert plan.excluded_episodes.keys() == {
+        "crash",
+        "torn-write",
+        "stale-candidate",
+        "crash-all",
+        "power-failure",
+    }
 
 
 def test_missing_preparation_is_dropped_but_a_missing_fault_is_recorded(
@@ -175,6 +185,7 @@ KILL = {"episode": "a", "fault": "kill"}
         ({"nemesis": [{"fault": "standard", "targets": "n1"}]}, "nemesis.0.targets"),
         ({"nemesis": ["standard", KILL | {"episode": "pause"}]}, "nemesis.1.episode"),
         ({"excluded_episodes": {"power": "A typo."}}, "excluded_episodes.power"),
+        ({"nemesis": [KILL | {"targets": "others"}]}, "nemesis.0.targets"),
         ({"ops": [{"at": "1s"}]}, "ops"),
     ],
 )
