@@ -1,4 +1,4 @@
-"""Generators that end a phase early, to bound the work of a run."""
+"""Generators that bound the work of a run, by ending a phase early or by throttling it."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from weaklink.harness.generator.base import (
     Generator,
     GeneratorLike,
     GeneratorStep,
+    WrapperGenerator,
     to_generator,
 )
 from weaklink.harness.history.op import EVENT_LIMIT_F, INVOKE, WATCH, Op
@@ -100,3 +101,21 @@ def until_outage(timeout: Nanos, source: GeneratorLike) -> Generator:
         A generator that omits operations only if the last requests all failed.
     """
     return UntilOutage(to_generator(source), timeout)
+
+
+class LimitPending(WrapperGenerator, frozen=True):
+    """Emits an op only while fewer than `limit` operations are pending."""
+
+    limit: int
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, unless too many threads are busy."""
+        if (ctx.all & ~ctx.free).bit_count() >= self.limit:
+            return PENDING, self
+        step = self.inner.op(ctx)
+        return None if step is None else (step[0], LimitPending(step[1], self.limit))
+
+
+def limit_pending(limit: int, source: GeneratorLike) -> Generator:
+    """Emit ops of `source` on any threads, but with at most `limit` of them pending at a time."""
+    return LimitPending(to_generator(source), limit)

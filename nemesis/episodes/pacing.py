@@ -163,6 +163,8 @@ class EpisodePacer:
             assert part is not None
             is_first = index == visit.entries[0]
             target = visit.target if is_first else self._choose_target(fault, part, result.nodes)
+            if fault.options.get("targets") == OTHERS and not target.names:
+                continue  # The first fault hit a node that has no peers.
             steps = part.injections.begin(target, part.duration)
             yield PackageThread(gen.to_generator(steps), package.name)
             if part.injections.has_own_cycle:

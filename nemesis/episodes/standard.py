@@ -17,7 +17,11 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
-from weaklink.nemesis.episodes.visits import group_episodes, list_default_targets, list_tested_services
+from weaklink.nemesis.episodes.visits import (
+    group_episodes,
+    list_default_targets,
+    list_tested_services,
+)
 from weaklink.nemesis.targets import OTHERS, TOGETHER
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults

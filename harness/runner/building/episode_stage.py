@@ -21,6 +21,7 @@ from weaklink.harness.contracts.service_check import STAGE_F, RunStage, ServiceR
 from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
 from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
+from weaklink.harness.generator.work_limits import limit_pending
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
@@ -41,6 +42,8 @@ from weaklink.nemesis.recorded.episodes import (
 from weaklink.workloads.service_check import ServiceCheck
 from weaklink.workloads.watcher import WorkloadWatcher
 
+# Reads that have no rate would overload a small server, if all the many clients sent them at once.
+MAX_PENDING_READS = 6
 _REPLICA_OUTCOMES = {
     REPLICAS_SETTLED: ReplicaOutcome.EQUAL,
     REPLICAS_DIFFER: ReplicaOutcome.DIFFERENT,
@@ -149,7 +152,8 @@ class EpisodeStage:
         if recovery_time is not None:
             replicas = yield from self._compare_replicas()
             if replicas is not ReplicaOutcome.BEHIND and self._built.workload.checkpoint_reads:
-                yield gen.clients(self._built.workload.checkpoint_reads())
+                reads = self._built.workload.checkpoint_reads()
+                yield gen.clients(limit_pending(MAX_PENDING_READS, reads))
         return EpisodeEnd(
             nodes=result.nodes,
             skipped_faults=tuple(result.skipped_faults),

@@ -46,12 +46,16 @@ from weaklink.harness.generator.script import (
     record_event,
     tell_driver,
 )
-from weaklink.harness.generator.work_limits import until_event_limit, until_outage
+from weaklink.harness.generator.work_limits import limit_pending, until_event_limit, until_outage
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
-from weaklink.harness.runner.building.episode_stage import EpisodeStage, RecoveryChecks
+from weaklink.harness.runner.building.episode_stage import (
+    MAX_PENDING_READS,
+    EpisodeStage,
+    RecoveryChecks,
+)
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.schedule.package import compose_packages
@@ -114,6 +118,8 @@ class GeneratorBuilder:
     def build(self) -> gen.Generator:
         """Return the generator of the whole run."""
         ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
+        if self._plan.has_episodes and final_reads is not None:
+            final_reads = limit_pending(MAX_PENDING_READS, final_reads)
         check = self._create_service_check()
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
         if self._plan.has_episodes:

@@ -7,12 +7,15 @@ from typing import Any
 import pytest
 
 from tests.support.fakes.scripted_store import StoreRequest, run_script
+from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.contracts.system import plugin
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.episode_stage import MAX_PENDING_READS
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker.episodes import list_episode_excerpts
@@ -81,6 +84,13 @@ def test_episodes_repeat_until_the_time_limit_but_all_run_once() -> None:
 
     assert list_names("1ms") == ["crash", "pause"]
     assert list_names("8s")[:3] == ["crash", "pause", "crash"]
+
+
+def test_reads_after_an_episode_and_at_the_end_do_not_overload_the_system() -> None:
+    _, history = run(make_plan(CRASH, concurrency=60))
+    reads = get_ledger(history).select(RunStage.SERVICE_CHECK, RunStage.FINAL_READS)
+    most_pending = max(sum(a.start <= b.start < a.end for a in reads) for b in reads)
+    assert most_pending == MAX_PENDING_READS
 
 
 def test_same_seed_gives_the_same_history() -> None:
