@@ -17,6 +17,7 @@ from tests.integration.verdicts.matrix.store_server import (
 )
 from weaklink import plugin
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.contracts.state_machine import (
     ClientStateMachine,
     CompleteOp,
@@ -112,7 +113,7 @@ class PatchedClient:
 
     def _find_rejection(self, op: Op, now: Nanos) -> Op | None:
         behavior = self._behavior
-        writes = op.f == "write" or (op.f == "txn" and any(f != "r" for f, _, _ in op.value))
+        writes = not is_read(op)
         blocks_writes = behavior is Behavior.NO_WRITES or (
             behavior is Behavior.WRITES_STOP and now >= ONSET
         )

@@ -117,7 +117,7 @@ def test_schema_accepts(changes: dict[str, Any]) -> None:
         {"system": "tyo"},
         {"system": {"name": "toy", "apportioned": True}},  # An option of another system.
         {"system": {"nmae": "toy"}},
-        {"workload": {"name": "lock", "fencing": False}},  # An option of another workload.
+        {"workload": {"name": "lock", "repair": False}},  # An option of another workload.
         {"nemesis": [{"fault": "kill", "loss": 0.1}]},
         {"nemesis": [{"fault": "packet", "loss": 2}]},
         {"nemesis": {"fault": "my.module:flood", "interval": "often"}},
