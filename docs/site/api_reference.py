@@ -20,7 +20,7 @@ SECTIONS = {
     "Models": ("checker.models",),
     "Checkers": ("checker", "harness.contracts.checker", "harness.contracts.findings"),
     "Adapters for external systems": ("harness.contracts.external_system",),
-    "Faults": ("nemesis.actions",),
+    "Faults": ("nemesis",),
     "Systems, clients and workloads": ("harness.contracts", "harness.client"),
     "Options, durations and errors": ("harness",),
     "Testing applications": ("apps",),
