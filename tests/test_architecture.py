@@ -52,6 +52,7 @@ IO_BOUNDARY = (
     "weaklink.harness.cli.invocation",
     "weaklink.harness.cli.progress",
     "weaklink.harness.cli.terminal",
+    "weaklink.harness.client.connection_throttle",
     "weaklink.harness.client.http_transport",
     "weaklink.harness.client.outcome",
     "weaklink.harness.client.kafka",

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.log import redact, register_secret
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
+from weaklink.harness.client.connection_throttle import ConnectionThrottle
 from weaklink.harness.client.spellings import SpellingChooser
 from weaklink.harness.contracts.external_system import (
     ClusterContext,
@@ -79,6 +80,7 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         super().__init__(nodes)
         self.options = options
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
+        self.connection_throttle = ConnectionThrottle()
         self._password = database_password()
         self._declare_features()
         if options.version:

@@ -18,12 +18,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Mapping
+from functools import partial
 from random import Random
 from typing import Any, Protocol
 
 from msgspec import UNSET, Struct, json
 from msgspec.structs import replace
 
+from weaklink.harness.client.connection_throttle import ConnectionThrottle
 from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.client.stored_values import decode_stored_value
 from weaklink.harness.contracts.external_system import NodeAddress, format_client_error
@@ -159,6 +161,7 @@ class RabbitMQBrokers(Protocol):
         workload_queues: The names of the queues that clients have declared.
     """
 
+    connection_throttle: ConnectionThrottle
     spellings: SpellingChooser
     workload_queues: set[str]
 
@@ -243,7 +246,9 @@ class RabbitMQClient:
         if self._connection is not None and (self._connection.is_closed or self._channel.is_closed):
             await self.close()  # The connection was lost since the last operation.
         if self._connection is None:
-            self._connection = await self._brokers.connect(self._node)
+            connect = partial(self._brokers.connect, self._node)
+            throttle = self._brokers.connection_throttle
+            self._connection = await throttle.connect(self._node.name, connect)
             self._channel = await self._connection.channel(on_return_raises=True)
         if name not in self._queues:
             arguments = dict(_QUEUE_ARGUMENTS[kind])

@@ -106,9 +106,16 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
 
     def make_client(self, node: NodeId, connect: SqlConnector) -> ExternalClient:
         """Return a client of the plan's statements, or else of the built-in ones."""
+
+        async def connect_in_turn() -> SqlSession:
+            try:
+                return await self.connection_throttle.connect(node, connect)
+            except TimeoutError as error:
+                raise SqlStatementError(error, None) from error
+
         if self.options.client is None:
-            return self._built_in.make_client(node, connect)
-        client = PlanStatements(self.options.client.sql).make_client(node, connect)
+            return self._built_in.make_client(node, connect_in_turn)
+        client = PlanStatements(self.options.client.sql).make_client(node, connect_in_turn)
         return ClassifyingClient(client, READ_OPERATIONS, self._written_strings)
 
     def import_state(self, password: str) -> None:
