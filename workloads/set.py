@@ -34,6 +34,7 @@ from weaklink.workloads.register import (
 )
 
 DEFAULT_READ_RATIO = 0.25
+UNCHECKED_READ_RATIO = 0.1  # If reads may be stale, more of them would find nothing more.
 ELEMENTS_READ_PER_OP = 500  # On average. It keeps the size of a history linear in its length.
 
 
@@ -111,7 +112,8 @@ class SetOptions(WorkloadOptions):
     Attributes:
         keys: The number of sets.
         read_ratio: The fraction of operations that are reads. By default it is a quarter, and
-            falls once a set has 2,000 elements, because each read returns all of them.
+            falls once a set has 2,000 elements, because each read returns all of them. With
+            `stale_reads`, it is 0.1.
         stale_reads: Allow a read to miss acknowledged updates. Only the final reads must then be
             complete.
         delete_ratio: The fraction of updates that remove an element, which must then stay absent.
@@ -157,6 +159,8 @@ class SetOpGenerator:
     def _choose_read_ratio(self, key: int) -> float:
         if self._options.read_ratio is not UNSET:
             return self._options.read_ratio
+        if self._options.stale_reads:
+            return UNCHECKED_READ_RATIO
         return min(DEFAULT_READ_RATIO, ELEMENTS_READ_PER_OP / max(1, self._sizes[key]))
 
     def on_event(self, event: Op) -> None:

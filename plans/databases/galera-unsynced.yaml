@@ -9,7 +9,7 @@ description: >
 system: {name: galera, settings: {innodb_flush_log_at_trx_commit: 0, innodb_flush_log_at_timeout: 10}}
 driver: live
 nodes: 3
-workload: {name: set, read_ratio: 0.1}
+workload: set
 nemesis:
   - {fault: kill, targets: {together: [n1, n2, n3]}, at: 4s, duration: 500ms, every: 60s}
 time_limit: 7s

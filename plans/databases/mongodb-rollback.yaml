@@ -6,7 +6,7 @@ description: >
   anomaly disappears with `--set system.write_concern=majority`.
 system: {name: mongodb, version: "4.2.6", write_concern: 1}
 driver: live
-workload: {name: set, read_ratio: 0.1}
+workload: set
 nemesis:
   - {fault: partition, targets: leader, at: 3s, duration: 14s}
 time_limit: 20s

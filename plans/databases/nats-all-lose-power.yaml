@@ -6,7 +6,7 @@ description: >
   https://github.com/nats-io/nats-server/issues/7564
 system: {name: nats, version: "2.12.1"}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: lose-unsynced, targets: {together: [n1, n2, n3]}, at: 3s, duration: 500ms, every: 1m}
 time_limit: 5s

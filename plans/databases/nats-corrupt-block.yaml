@@ -6,7 +6,7 @@ description: >
   https://jepsen.io/analyses/nats-2.12.1 and https://github.com/nats-io/nats-server/issues/7549
 system: {name: nats, version: "2.12.1", sync_interval: always}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: restart, targets: n1, at: 5s}
   - {fault: corrupt-file, targets: n1, files: "*/streams/*/msgs/*.blk", bits: 8, at: 7s, duration: 2s}

@@ -6,7 +6,7 @@ description: >
   https://github.com/nats-io/nats-server/issues/7567
 system: {name: nats, version: "2.12.1"}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: kill, targets: n1, at: 2s, duration: 13s}
   - {fault: pause, targets: n3, at: 13500ms, duration: 23s}

@@ -4,7 +4,7 @@ description: >
   it acknowledges it.
 system: {name: nats, sync_interval: always}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: lose-unsynced, targets: {together: [n1, n2, n3]}, at: 3s, duration: 500ms, every: 1m}
 time_limit: 8s

@@ -7,7 +7,7 @@ description: >
   https://patroni.readthedocs.io/en/latest/replication_modes.html
 system: patroni
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: partition, targets: leader, at: 3s, duration: 28s}
 time_limit: 34s

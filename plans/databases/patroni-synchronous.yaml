@@ -5,7 +5,7 @@ description: >
   See https://patroni.readthedocs.io/en/latest/replication_modes.html#synchronous-mode
 system: {name: patroni, dynamic: {synchronous_mode: true, synchronous_mode_strict: true}}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: partition, targets: leader, at: 3s, duration: 28s}
 time_limit: 34s

@@ -9,7 +9,7 @@ description: >
   on conda-forge.
 system: {name: redis, version: "6.2.5"}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: partition, targets: n1, at: 3s, duration: 8s}
 time_limit: 14s

@@ -6,7 +6,7 @@ description: >
   window". See https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
 system: {name: redis, min_replicas: 1, lag: 10}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: partition, targets: n1, at: 3s, duration: 8s}
 time_limit: 14s

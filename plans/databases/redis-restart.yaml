@@ -7,7 +7,7 @@ description: >
   last failover wins": https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
 system: redis
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: restart, targets: leader, at: 3s, every: 3s}
 time_limit: 22s

@@ -7,7 +7,7 @@ description: >
   another failover mechanism: https://aphyr.com/posts/307-call-me-maybe-redis-redux
 system: {name: redis, version: "6.2.5", wait: 1}
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: partition, targets: [n1, n2], at: 3s, duration: 8s}
 time_limit: 14s

@@ -5,7 +5,7 @@ description: >
   system.name=valkey`. See https://valkey.io/topics/sentinel/
 system: valkey
 driver: live
-workload: {name: set, keys: 1, read_ratio: 0.1}
+workload: {name: set, keys: 1}
 nemesis:
   - {fault: partition, targets: n1, at: 3s, duration: 8s}
 time_limit: 14s

@@ -312,7 +312,7 @@ def test_single_request_must_not_hang(seconds: int, verdict: str) -> None:
 
 
 def test_pending_delay_makes_a_failure_unknown() -> None:
-    slow = {"fault": "slow", "targets": "n1", "at": "1s", "duration": "1s", "delay": "100s"}
+    slow = {"fault": "slow", "targets": "n1", "at": "1s", "duration": "1s", "delay": "200s"}
     verdict = judge(lambda request: request.is_after and "timeout", nemesis=[RESTART, slow])
     assert "unknown recovery-not-observed" in verdict and "invalid" not in verdict
 

@@ -104,7 +104,7 @@ _SCRIPTS_BY_MODELS: dict[str, list[Script]] = {
     "fresh-reads": [
         [("add", A, A), ("elements", None, [B]), ("add", 7, 7), ("elements", None, [A, 7])]
     ],
-    "fifo-queue total-queue unordered-queue": with_keys("enqueue", "dequeue"),
+    "fifo-queue queue total-queue unordered-queue": with_keys("enqueue", "dequeue"),
     "acked-queue": with_keys("enqueue", "receive"),
     "stack": with_keys("push", "pop"),
     "priority-queue": [[("insert", [7, A], [7, A]), ("extract-min", None, [7, B])]],
