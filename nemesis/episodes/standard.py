@@ -22,7 +22,7 @@ from weaklink.nemesis.episodes.visits import (
     list_default_targets,
     list_tested_services,
 )
-from weaklink.nemesis.targets import OTHERS, TOGETHER
+from weaklink.nemesis.targets import ONE_OF, OTHERS, TOGETHER, TargetName
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
 
@@ -119,7 +119,7 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
 
 
 def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
-    """Yield an episode for each other fault that a system may declare. Each has one visit."""
+    """Yield an episode for each other fault that a system may declare. Most have one visit."""
     targets = list_default_targets(system)
     first = {"targets": str(targets[0])}
     prefix = f"{targets[0].service}." if targets[0].service else ""
@@ -128,12 +128,7 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     def single(name: str, fault: ComponentSpec, min_replicas: int = 1) -> StandardEpisode:
         return StandardEpisode(name, (fault,), min_replicas=min_replicas)
 
-    # Two nodes lose each other, but not the rest. Followers may have no link between them.
-    cut: dict[str, Any] = {"targets": "bridge"}
-    if list_tested_services(system):  # A link cannot end at the role of a service.
-        cut = {"links": [list(_list_replicas(system)[:2])]}
-    elif [name.word for name in targets[:2]] == ["leader", "follower"]:
-        cut = {"links": [["leader", "follower"]]}
+    cut = _select_partial_cuts(system, targets)
     yield single("partial-partition", _fault("partition", "2s", **cut), 3)
     if not isinstance(system, ExternalSystem):  # TCP would hide all of this from a program.
         effects = {"loss": 0.1, "duplicate": 0.3, "reorder": 0.3, "delay": "20ms", "jitter": "20ms"}
@@ -170,6 +165,20 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     mode = {"mode": limit.modes[0]} if limit.modes else {}
     damage = _fault("corrupt-file", targets=f"{prefix}one", **_select_files(limit), **mode)
     yield single("corrupt-file", damage, 3)
+
+
+def _select_partial_cuts(system: System, targets: Sequence[TargetName]) -> dict[str, Any]:
+    """Return the options with which some nodes lose each other, while another reaches them all.
+
+    Followers may never talk to each other. Without roles there are therefore two visits, which
+    together cut a link of every node.
+    """
+    if list(map(str, targets[:2])) == ["leader", "follower"]:
+        return {"links": [["leader", "follower"]]}
+    replicas = _list_replicas(system)
+    inner = list(replicas[1:-1])
+    cuts = [{end: inner} | {node: [end] for node in inner} for end in (replicas[0], replicas[-1])]
+    return {"targets": {ONE_OF: cuts}}
 
 
 def _select_files(limit: FaultLimit) -> dict[str, str]:
