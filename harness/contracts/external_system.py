@@ -283,6 +283,8 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
             If so, `fuzz` sets the driver option `strict_directories` in some runs.
         needs_ordered_writes: Whether the nodes are meant to recover only from a torn write that
             keeps a prefix. If so, every run behaves as with the driver option `ordered_writes`.
+        max_replica_stall: For how long a replica may show no progress and still catch up, in
+            nanoseconds. Replicas that differ are awaited for at least this long.
     """
 
     reads_anywhere: bool = False
@@ -296,6 +298,7 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
     members_remove_themselves: bool = False
     syncs_directories: bool = False
     needs_ordered_writes: bool = False
+    max_replica_stall: Nanos = 0
 
 
 class NodeSettings(Struct, frozen=True, kw_only=True):

@@ -23,11 +23,19 @@ class CatchUpTracker:
         states: The first state that each node reported.
         now_s: The current time.
         quiet_s: How long replicas that differ must stay unchanged to count as settled.
+        allowed_lag_s: How long they may differ in any case, even if none changes.
     """
 
-    def __init__(self, states: Mapping[NodeId, NodeState], now_s: float, quiet_s: float) -> None:
+    def __init__(
+        self,
+        states: Mapping[NodeId, NodeState],
+        now_s: float,
+        quiet_s: float,
+        allowed_lag_s: float = 0,
+    ) -> None:
         self._states = dict(states)
         self._quiet_s = quiet_s
+        self._allowed_lag_s = allowed_lag_s
         self._started_s = now_s
         self._polled_s = now_s
         self._changed_s: dict[NodeId, float] = {}
@@ -36,6 +44,7 @@ class CatchUpTracker:
         """Return the nodes to query again. The list is empty when the wait is over."""
         last_change_s = max(self._changed_s.values(), default=self._started_s)
         deadline_s = min(last_change_s + self._quiet_s, self._started_s + MAX_CATCH_UP_S)
+        deadline_s = max(deadline_s, self._started_s + self._allowed_lag_s)
         return find_diverged_nodes(self._states) if self._polled_s < deadline_s else []
 
     def record(self, states: Mapping[NodeId, NodeState | None], now_s: float) -> None:

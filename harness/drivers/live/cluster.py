@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.fatal_signals import (
@@ -92,6 +92,7 @@ class LiveCluster(ABC):
     is_sandboxed = False
     # How long final states that differ must stay unchanged. Their logs show whether they only lag.
     _quiet_period_s = 1.0
+    _max_replica_stall: Nanos = 0  # For how long the system's replicas are known to stand still.
     _awaited_states: Mapping[NodeId, NodeState] = {}  # What `await_replicas` last saw.
     _captured_states: dict[NodeId, NodeState] | None = None
 
@@ -250,7 +251,9 @@ class LiveCluster(ABC):
 
     async def capture_diverged_states(self) -> dict[NodeId, NodeState]:
         """Wait until the replicas agree. If they do not, return their states, which are final."""
-        states = await self._track_catch_up(await self._poll_states(self._nodes), self._poll_states)
+        reported = await self._poll_states(self._nodes)
+        # Unlike at the end of a run, nothing has waited for `recovery_time` yet.
+        states = await self._track_catch_up(reported, self._poll_states, self._config.recovery_time)
         if not find_diverged_nodes(states):
             return {}
         self._captured_states = states
@@ -279,10 +282,12 @@ class LiveCluster(ABC):
         self,
         reported: ReportedStates,
         fetch: Callable[[Iterable[NodeId]], Awaitable[ReportedStates]],
+        allowed_lag: Nanos = 0,
     ) -> dict[NodeId, NodeState]:
         """Fetch the states of replicas that differ until they settle, and return the last ones."""
         states = {node: state for node, state in reported.items() if state is not None}
-        tracker = CatchUpTracker(states, time.monotonic(), self._quiet_period_s)
+        allowed_lag_s = max(allowed_lag, self._max_replica_stall) / SECOND
+        tracker = CatchUpTracker(states, time.monotonic(), self._quiet_period_s, allowed_lag_s)
         while nodes := tracker.list_awaited_nodes():
             await asyncio.sleep(DUMP_RETRY_DELAY_S)
             tracker.record(await fetch(nodes), time.monotonic())

@@ -146,6 +146,7 @@ class ExternalCluster(LiveCluster):
         system = config.system
         assert isinstance(system, ExternalSystem)
         self.system = system
+        self._max_replica_stall = system.capabilities.max_replica_stall
         self.network = self._create_network()
         self._clocks = self._clocks_class(config.nemesis)
         self._disks = self._disks_class(

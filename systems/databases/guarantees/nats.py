@@ -27,6 +27,8 @@ _DEDUPLICATION = "https://docs.nats.io/using-nats/developer/develop_jetstream/mo
 _ONE_SET = {"keys": 1}
 # Two seconds of `ack_wait`, twice the error of a clock, and a margin.
 _REDELIVERY_TIME = "10s"
+# A former leader with uncommitted entries can stand still for minutes before it catches up.
+_MAX_REPLICA_STALL = 300 * SECOND
 _DUPLICATE_WINDOW = FaultLimit(
     description="A clock may be off by 30 s, because a stream recognizes a repeated message for "
     "only two minutes.",
@@ -112,6 +114,7 @@ def declare_nats(
     return replace(
         declare_faults(capabilities, CLUSTER_FAULTS, excluded, limits),
         has_stale_reads=nodes > 1,  # A deposed leader still lists the elements of a set.
+        max_replica_stall=_MAX_REPLICA_STALL,
         guarantees=tuple(guarantees),
         cluster_sizes=(3, 5, 1),
         safe_settings=settings,

@@ -41,3 +41,21 @@ def test_verdict_on_a_follower_with_a_backlog(
     result = ConvergenceChecker().check(history, UnlimitedBudget())
     assert [finding.code for finding in result.findings] == codes
     assert tracker.measure_catch_ups() == ({} if codes else {"n2": 20})
+
+
+@pytest.mark.parametrize(("allowed_lag_s", "waited_s"), [(0, 10), (30, 30), (300, 90)])
+def test_follower_that_stands_still_is_awaited_for_the_allowed_lag(
+    allowed_lag_s: int, waited_s: int
+) -> None:
+    def dump(now_s: int) -> dict[str, NodeState]:
+        applied = {"n1": WRITES, "n2": WRITES if now_s >= 90 else 0}
+        return {node: make_node_state([], count) for node, count in applied.items()}
+
+    now_s = 0
+    tracker = CatchUpTracker(dump(now_s), now_s, quiet_s=10, allowed_lag_s=allowed_lag_s)
+    while tracker.list_awaited_nodes():
+        now_s += 1
+        tracker.record(dump(now_s), now_s)
+
+    assert now_s == waited_s
+    assert tracker.measure_catch_ups() == ({"n2": 90} if allowed_lag_s > 90 else {})
