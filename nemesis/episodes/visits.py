@@ -17,6 +17,7 @@ from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.targets import (
     OTHERS,
     TARGET_KEYS,
+    GrudgeTarget,
     NameKind,
     NodeSetTarget,
     PairsTarget,
@@ -45,8 +46,8 @@ class EpisodeVisit(Struct, frozen=True):
     @property
     def target_text(self) -> str:
         """The target in a few words, such as "leader"."""
-        separator = " - " if isinstance(self.target, PairsTarget) else ", "
-        return separator.join(map(str, self.target.names))
+        separator = " - " if isinstance(self.target, PairsTarget | GrudgeTarget) else ", "
+        return separator.join(dict.fromkeys(map(str, self.target.names)))
 
 
 def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:

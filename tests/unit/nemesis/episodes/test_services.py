@@ -60,4 +60,7 @@ def test_episodes_with_one_visit_go_to_a_shard_and_not_to_the_router(shards: int
     assert list_targets(built, "full-disk") == ["shard-a.leader"]
     assert list_targets(built, "transfer") == ["shard-a.follower"]
     assert list_targets(built, "corrupt-file") == ["shard-a.one"]
-    assert list_targets(built, "partial-partition") == ["shard-a1 - shard-a2"]
+    assert list_targets(built, "partial-partition") == [
+        "shard-a1 - shard-a2",
+        "shard-a3 - shard-a2",
+    ]

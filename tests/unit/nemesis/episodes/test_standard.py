@@ -114,6 +114,14 @@ def test_only_roles_that_some_node_has_are_visited(
     assert list_targets(load(system, nodes=nodes), "pause") == targets
 
 
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_partial_partition_cuts_a_link_of_whichever_node_leads(nodes: int) -> None:
+    plan = load(PROGRAM, nodes=nodes)
+    visits = [text.split(" - ") for text in list_targets(plan, "partial-partition")]
+    assert len(set().union(*visits)) == nodes
+    assert all(len(visit) == nodes - 1 for visit in visits)
+
+
 def test_excluded_episode_is_left_out_with_its_reason() -> None:
     plan = load(PROGRAM, excluded_episodes={"power-failure": "It is a cache."})
     assert "power-failure" not in list_faults(plan)
