@@ -24,6 +24,7 @@ from weaklink.harness.base.options import OptionCode, OptionError, Options, conv
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.matrix import MatrixCell, PlanMatrix
 from weaklink.harness.plan.matrix_options import MatrixDisplay
+from weaklink.harness.plan.migration import migrate_plan
 from weaklink.harness.plan.schema import (
     DEFAULT_NODES,
     DEFAULT_SERVICE,
@@ -137,6 +138,8 @@ def _read_tree(
         tree = build_tree(source)
     else:
         tree = parse_yaml_file(source, environ, issues, text)
+        if not text:
+            migrate_plan(tree, source)
     tree.record_paths()
     return tree
 

@@ -746,16 +746,13 @@ def format_hosts(hosts: str | tuple[str, ...]) -> str:
     return hosts if isinstance(hosts, str) else ", ".join(hosts)
 
 
-def dump_plan(
-    plan: Plan, command: str = "", *, compact: bool = False, for_display: bool = False
-) -> str:
+def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -> str:
     """Serialize a plan to YAML that loads back to an equal plan.
 
     Secrets keep their `${NAME}` variables; see `Plan.variables`.
 
     Args:
         plan: The plan.
-        command: The command that reproduces the run, for a comment at the top.
         compact: Omit the title, the description and all default values.
         for_display: Omit the keys that are not meant for people. The plan may then be incomplete.
     """
@@ -775,7 +772,6 @@ def dump_plan(
     for section in plan.sections:
         document |= section.dump(compact=compact)
 
-    header = f"# Run again with: {command}\n" if command else ""
     ops = document.pop("ops", None)
     document = _to_yaml_data(document, plan.variables)
     generated_keys = [key for section in plan.sections for key in section.GENERATED_KEYS]
@@ -807,7 +803,7 @@ def dump_plan(
         allow_unicode=True,
         width=100,
     )
-    return header + body + footer
+    return body + footer
 
 
 def stable_field_path(field: str) -> str:

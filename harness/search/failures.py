@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
+from weaklink.harness.plan.migration import omit_former_defaults
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -129,7 +130,7 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
         return False
     if any(_is_declared_variation(plan, other) for other in same_system):
         return True
-    if not any(_guarantee_key(plan) == _guarantee_key(other) for other in same_system):
+    if not any(_has_same_guarantees(plan, other) for other in same_system):
         return False
 
     options = [effective_system(other).options for other in same_system]
@@ -147,7 +148,7 @@ def _is_declared_variation(plan: Plan, base: Plan) -> bool:
     """Return whether a plan's system differs from that of `base` only in what is declared safe."""
     if is_bundled(base):
         return False
-    if _guarantee_key(replace(plan, system=base.system, nodes=base.nodes)) != _guarantee_key(base):
+    if not _has_same_guarantees(replace(plan, system=base.system, nodes=base.nodes), base):
         return False
     resolved = ResolvedPlan(base)
     if resolved.errors or plan.nodes not in (base.nodes, *list_cluster_sizes(resolved)):
@@ -159,6 +160,11 @@ def _is_declared_variation(plan: Plan, base: Plan) -> bool:
     options = change_settings(plan.system, blanks).options
     base_options = change_settings(base.system, blanks).options
     return flatten_options(options) == flatten_options(base_options)
+
+
+def _has_same_guarantees(saved: Plan, base: Plan) -> bool:
+    workload = omit_former_defaults(saved.workload, base.workload)
+    return _guarantee_key(replace(saved, workload=workload)) == _guarantee_key(base)
 
 
 def _guarantee_key(plan: Plan) -> tuple[Any, ...]:

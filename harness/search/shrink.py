@@ -26,7 +26,8 @@ from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirecto
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.migration import dump_saved_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.report.html.run_page import link_shrunk_run
 from weaklink.harness.runner.building import build
@@ -240,7 +241,7 @@ def shrink_saved_run(
     def save_plan(best: Plan) -> tuple[Plan, str]:
         shrunk_plan = replace(best, name=plan.name, path=path, expect=plan.expect)
         repro_command = format_repro_command(shrunk_plan, overrides)
-        write_atomic(path, dump_plan(shrunk_plan, repro_command).encode())
+        write_atomic(path, dump_saved_plan(shrunk_plan, repro_command).encode())
         return shrunk_plan, repro_command
 
     try:

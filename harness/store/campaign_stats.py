@@ -16,18 +16,19 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.time_use import TimeUse
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.plan.migration import FORMAT_VERSION, OLDEST_FORMAT, READABLE_FORMATS
 from weaklink.harness.store.run_directory import (
-    FORMAT_VERSION,
     HISTORY_FILE,
     PLAN_FILE,
     RESULTS_FILE,
@@ -292,10 +293,10 @@ def list_run_directories(results_dir: Path) -> list[Path]:
 
 
 def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
-    """Load a summary of each run in the current format, oldest first, skipping symbolic links."""
+    """Load a summary of each run in a readable format, oldest first, skipping symbolic links."""
     runs = []
     for directory in list_run_directories(results_dir):
-        if read_run_format(directory) != FORMAT_VERSION:
+        if read_run_format(directory) not in READABLE_FORMATS:
             continue
         if run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"):
             runs.append(run)
@@ -304,19 +305,19 @@ def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
 
 def describe_skipped_runs(results_dir: Path) -> str:
     """Return a note on the runs that are ignored because of their format, or "" if none are."""
-    versions = Counter(map(read_run_format, list_run_directories(results_dir)))
-    del versions[FORMAT_VERSION]
+    found = map(read_run_format, list_run_directories(results_dir))
+    versions = [version for version in found if version not in READABLE_FORMATS]
     if not versions:
         return ""
-    age = "an older" if max(versions) < FORMAT_VERSION else "another"
+    age = "an older" if max(versions) < OLDEST_FORMAT else "another"
     return (
-        f"skipped {pluralize(versions.total(), 'run')} in {results_dir} that {age} version of "
+        f"skipped {pluralize(len(versions), 'run')} in {results_dir} that {age} version of "
         "Weaklink saved (see docs/reference/codes.md#results-from-other-versions)"
     )
 
 
-def list_current_tallies(results_dir: Path) -> list[Path]:
-    """Return the readable tally files in the current format.
+def list_readable_tallies(results_dir: Path) -> list[Path]:
+    """Return the tally files in a format that this release reads.
 
     Older ones are left out, so that their runs are never pruned, and their failures never count as
     resolved.
@@ -329,7 +330,16 @@ def list_current_tallies(results_dir: Path) -> list[Path]:
         with suppress(UserError):
             versions[path] = read_file_format(path)
     reject_newer_format(results_dir, max(versions.values(), default=0))
-    return [path for path, version in versions.items() if version == FORMAT_VERSION]
+    return [path for path, version in versions.items() if version in READABLE_FORMATS]
+
+
+def load_tally(path: Path) -> RunTally:
+    """Load a tally in any readable format. Raise UserError if it is damaged."""
+    fields = {**safe_read_json(path, dict), "format_version": FORMAT_VERSION}
+    try:
+        return convert(fields, RunTally, str_keys=True)
+    except ValidationError as error:
+        raise UserError(f"{path}: {error}", code=ErrorCode.RESULTS_UNREADABLE) from None
 
 
 def load_signatures(run_dir: Path) -> list[str]:
@@ -342,15 +352,15 @@ def load_signatures(run_dir: Path) -> list[str]:
 
 
 def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
-    """Load each campaign's saved run statistics, by file path. Skip unreadable and older files.
+    """Load each campaign's saved run statistics, by file path. Skip unreadable files.
 
     Raises:
         UserError: If a file has a newer format.
     """
     found = {}
-    for path in list_current_tallies(results_dir):
+    for path in list_readable_tallies(results_dir):
         with suppress(UserError):
-            found[path] = safe_read_json(path, RunTally)
+            found[path] = load_tally(path)
     return found
 
 

@@ -32,7 +32,7 @@ from weaklink.harness.store.campaign_stats import (
     TALLIES_DIRECTORY,
     AwareDatetime,
     get_session_id,
-    list_current_tallies,
+    list_readable_tallies,
 )
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic
 from weaklink.harness.store.triage import SessionSummary
@@ -391,7 +391,7 @@ def _forget_earlier_jobs(results_dir: Path, workflow_run: str) -> None:
 def _has_newer_format(results_dir: Path) -> bool:
     with suppress(OSError):
         try:
-            list_current_tallies(results_dir)
+            list_readable_tallies(results_dir)
         except UserError:
             return True
     return False

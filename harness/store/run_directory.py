@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
@@ -30,8 +29,14 @@ from weaklink.harness.history.history import (
 )
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
+from weaklink.harness.plan.migration import (
+    FORMAT_VERSION,
+    OLDEST_FORMAT,
+    dump_saved_plan,
+    find_format_comment,
+)
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.store.file_ownership import (
     ForeignFileError,
@@ -53,10 +58,6 @@ FAILURE_JSON_FILE = "failure.json"
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 GUEST_RECORDING_FILE = "guest.json.gz"  # The inputs of a run of the driver `vm`.
 BUNDLE_FILE = "bundle.zip"  # The bundle from which a run was unpacked.
-
-# Increase this when a saved file changes incompatibly. Files without a version have version 0.
-FORMAT_VERSION = 1
-_PLAN_VERSION_COMMENT = "# Results format: "  # For runs that ended before they saved results.json.
 
 # Size limits for reading a run's files. Decoding may take twenty times as much memory.
 MAX_BYTES_BY_FILE = {RESULTS_FILE: 1 << 26, HISTORY_FILE: 1 << 31}
@@ -261,8 +262,7 @@ def create_run_directory(
     check_run_link(results_dir / plan.name / "latest")
     try:
         path = create_unique_directory(results_dir / plan.name, started)
-        plan_text = f"{dump_plan(plan, command)}{_PLAN_VERSION_COMMENT}{FORMAT_VERSION}\n"
-        (path / PLAN_FILE).write_text(plan_text, encoding="utf-8")
+        (path / PLAN_FILE).write_text(dump_saved_plan(plan, command), encoding="utf-8")
         run_dir = RunDirectory(path)
         run_dir.log(f"{plan.name}, seed {plan.seed}, {plan.driver}: started {started.isoformat()}")
         run_dir.log(f"reproduce: {command}")
@@ -320,8 +320,7 @@ def read_run_format(run_dir: Path) -> int:
         return FORMAT_VERSION
     if not plan_text:  # The disk was full.
         return FORMAT_VERSION
-    comment = re.search(rf"(?m)^{_PLAN_VERSION_COMMENT}(\d{{1,9}})$".encode(), plan_text)
-    return int(comment[1]) if comment else 0
+    return find_format_comment(plan_text) or 0
 
 
 def reject_newer_format(path: Path, version: int) -> None:
@@ -334,11 +333,11 @@ def reject_newer_format(path: Path, version: int) -> None:
         )
 
 
-def require_current_format(run_dir: Path) -> None:
-    """Raise UserError if a run was saved in an older or a newer format."""
+def require_readable_format(run_dir: Path) -> None:
+    """Raise UserError if a run was saved in a format that this release cannot read."""
     version = read_run_format(run_dir)
     reject_newer_format(run_dir, version)
-    if version < FORMAT_VERSION:
+    if version < OLDEST_FORMAT:
         raise UserError(
             f"{run_dir}: saved in an older results format. Repeat the run with `weaklink run "
             f"{run_dir / PLAN_FILE}`, or check its history with `weaklink check --model MODEL`",
@@ -354,7 +353,7 @@ def load_run(run_dir: Path) -> StoredRun:
     user's environment.
 
     Raises:
-        UserError: If `run_dir` is not a run directory in the current format, or has no history.
+        UserError: If `run_dir` is not a run directory in a readable format, or has no history.
     """
     if not (run_dir / PLAN_FILE).is_file():
         hint = (
@@ -431,7 +430,7 @@ def safe_read_json(path: Path, type: type[T]) -> T:
 
 def load_results(run_dir: Path) -> dict[str, Any]:
     """Load and validate a run's results.json, or return {} if the run was never checked."""
-    require_current_format(run_dir)
+    require_readable_format(run_dir)
     path = run_dir / RESULTS_FILE
     if not path.exists():
         return {}

@@ -28,6 +28,7 @@ from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.history import History
 from weaklink.harness.packages.spec import InstalledPackage
+from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.report.evidence import collect_evidence
@@ -49,10 +50,11 @@ from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.recording import RECORDING_FILE
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
+    PLAN_FILE,
     StoredRun,
     load_run,
     load_saved_plan,
-    require_current_format,
+    require_readable_format,
 )
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
@@ -60,7 +62,18 @@ from weaklink.harness.store.run_result import (
     CheckOutcome,
     compare_all_with_expected,
 )
+from weaklink.harness.store.signature import FailureSignature
 from weaklink.systems import get_system_traits
+
+# The checks that apply to a finished run only if it has their verdicts.
+_OPTIONAL_CHECKS = (
+    EVIDENCE_CHECK,
+    "convergence",
+    "coverage",
+    "fresh-reads",
+    "increments",
+    "transfers",
+)
 
 
 class RecheckedRun(Struct, frozen=True):
@@ -156,12 +169,43 @@ def recheck_run(
         unchecked_reads = run_gaps.find_unchecked_reads(run.plan, run.history)
         copied = run_gaps.report_gaps([run_gaps.make_unfinished_gap(reason), *unchecked_reads])
 
+    version = read_plan_format(run_dir / PLAN_FILE)
     if on_verdict:
-        results = suite.results | copied
+        results = suite.results | copied | _keep_saved_verdicts(suite.results, run, version)
         on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
-    results = suite.explain() | copied
+    fresh = suite.explain()
+    kept = _keep_saved_verdicts(fresh, run, version)
+    results = fresh | copied | kept
+    notes += tuple(_describe_kept_verdict(name, fresh[name]) for name in kept)
     notes += tuple(map(str, note_omissions(results)))
     return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+
+
+def _keep_saved_verdicts(
+    fresh: Mapping[str, CheckResult], run: StoredRun, version: int
+) -> dict[str, CheckResult]:
+    """Return the saved results that differ from the `fresh` ones because a rule has changed."""
+    kept = {}
+    for name, entry in run.results.get("results", {}).items():
+        saved = _restore_result(entry)
+        codes = [finding.code for finding in saved.findings]
+        is_comparable = name in fresh and has_changed_rules(version, name, codes)
+        if is_comparable and _identify(name, saved) != _identify(name, fresh[name]):
+            kept[name] = saved
+    return kept
+
+
+def _identify(name: str, result: CheckResult) -> tuple[Verdict, set[str]]:
+    sign = partial(FailureSignature.from_finding, name, result.verdict)
+    return result.verdict, {str(sign(finding)) for finding in result.findings}
+
+
+def _describe_kept_verdict(name: str, fresh: CheckResult) -> str:
+    note = (
+        f"the rules of `{name}` have changed since this run was saved, so it keeps its saved "
+        f"verdict. By today's rules it is {fresh.verdict}"
+    )
+    return f"{note}: {fresh.message}" if fresh.message else note
 
 
 def _select_applicable_checkers(checkers: dict[str, Checker], run: StoredRun) -> dict[str, Checker]:
@@ -177,7 +221,7 @@ def _select_applicable_checkers(checkers: dict[str, Checker], run: StoredRun) ->
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
-    for name in (EVIDENCE_CHECK, "convergence", "fresh-reads", "increments", "transfers"):
+    for name in _OPTIONAL_CHECKS:
         if saved_results and name not in saved_results:  # It did not apply to this run.
             checkers.pop(name, None)
     return node_reports.add_node_report_checkers(checkers, run.history)
@@ -210,7 +254,7 @@ def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
         UserError: If the run cannot be read, the report cannot be written safely, or `at` does not
             apply to the run.
     """
-    require_current_format(run_dir)
+    require_readable_format(run_dir)
     _ensure_report_writable(run_dir)
     rechecked = recheck_run(run_dir)
     saved_results = rechecked.run.results

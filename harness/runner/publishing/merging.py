@@ -12,13 +12,14 @@ from weaklink.harness import report
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_exit_codes
+from weaklink.harness.plan.migration import READABLE_FORMATS
 from weaklink.harness.report.html.index_page import format_triage_title
 from weaklink.harness.runner.publishing.matrices import MatrixResult, render_merged_matrices
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.store import campaign_stats, failure_db, job_status, results_merge
 from weaklink.harness.store.file_ownership import check_results_directory
 from weaklink.harness.store.job_status import JobStatus, MergedJob
-from weaklink.harness.store.run_directory import FORMAT_VERSION, read_file_format, safe_read_json
+from weaklink.harness.store.run_directory import read_file_format
 from weaklink.harness.store.triage import ACTIVE_STATES, TriageReport, load_triage
 
 
@@ -73,7 +74,7 @@ def merge_jobs(
         if results_dir.resolve().is_relative_to(job_dir.resolve()):
             raise UserError(f"{job_dir}: cannot be merged into itself; pass another --results-dir")
     check_results_directory(results_dir)
-    campaign_stats.list_current_tallies(results_dir)  # Checks their format.
+    campaign_stats.list_readable_tallies(results_dir)  # Checks their format.
     try:
         results_dir.mkdir(parents=True, exist_ok=True)
         jobs = _merge_directories(job_dirs, results_dir)
@@ -115,10 +116,10 @@ def _merge_directories(job_dirs: Sequence[Path], results_dir: Path) -> list[Merg
 
 def _check_tallies(job_dir: Path) -> None:
     """Raise UserError for damaged statistics, since skipping them could hide a failure."""
-    campaign_stats.list_current_tallies(job_dir)  # Rejects a newer format.
+    campaign_stats.list_readable_tallies(job_dir)  # Rejects a newer format.
     for path in (job_dir / campaign_stats.TALLIES_DIRECTORY).glob("*.json"):
-        if read_file_format(path) == FORMAT_VERSION:
-            safe_read_json(path, campaign_stats.RunTally)
+        if read_file_format(path) in READABLE_FORMATS:
+            campaign_stats.load_tally(path)
 
 
 def _assess_reported_result(name: str, result: str) -> MergedJob:

@@ -18,7 +18,7 @@ from weaklink.harness.runner.reproduction.repro_command import format_replay_com
 from weaklink.harness.store.replay_result import find_first_difference
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
-    require_current_format,
+    require_readable_format,
     safe_read_bytes,
 )
 from weaklink.harness.store.run_result import RunResult
@@ -44,7 +44,7 @@ def prepare_replay(run_dir: Path, results_dir: Path | None, *, record: bool = Fa
     Raises:
         UserError: If the run cannot be read.
     """
-    require_current_format(run_dir)
+    require_readable_format(run_dir)
     plan = load_built_plan(run_dir / "plan.yaml", ["test_count=1"], warns=False).plan
     overrides = PlanOverrides(
         results_dir=results_dir or plan_loader.find_results_directory(run_dir), record=record

@@ -1,4 +1,4 @@
-"""Results in another format are skipped or rejected, and are never changed.
+"""Results in an unreleased or a newer format are skipped or rejected, and are never changed.
 
 The test data has the essential files that `weaklink chaos split.yaml` wrote at commit 86563fc6.
 """
@@ -17,8 +17,8 @@ import pytest
 from tests.support.paths import DATA, ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.store.campaign_stats import load_tallies
-from weaklink.harness.store.run_directory import FORMAT_VERSION
 from weaklink.harness.store.triage import ONGOING, load_triage
 
 Output = pytest.CaptureFixture[str]

@@ -13,6 +13,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.service_time import ServiceTimes
+from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.parser import PlanDraft, read_plan
 from weaklink.harness.plan.schema import (
     ComponentSpec,
@@ -319,7 +320,7 @@ def test_yaml_merge_keys_and_aliases_are_supported(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_bundled_plan_is_the_same_after_a_round_trip(tmp_path: Path, path: Path) -> None:
     plan = read_plan(path)
-    reloaded = read_plan_text(tmp_path, dump_plan(plan, "weaklink run x"))
+    reloaded = read_plan_text(tmp_path, dump_saved_plan(plan, "weaklink run x"))
     assert replace(reloaded, path=plan.path) == plan
 
 

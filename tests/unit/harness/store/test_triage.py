@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.store.campaign_stats import TALLIES_DIRECTORY, RunTally, SavedRunSummary
 from weaklink.harness.store.failure_db import prune_old_results
-from weaklink.harness.store.run_directory import FORMAT_VERSION, format_directory_name, write_json
+from weaklink.harness.store.run_directory import format_directory_name, write_json
 from weaklink.harness.store.triage import FAILURES_FILE, FailureGroup, load_triage
 
 START = datetime(2027, 1, 4, 23, 30, tzinfo=UTC)
