@@ -46,6 +46,11 @@ class NodeEffect(Enum):
     ABSENT = auto()  # They are no longer members.
     UNKNOWN = auto()
 
+    @property
+    def takes_node_out(self) -> bool:
+        """Whether the other nodes must do without it while the fault lasts."""
+        return self in (NodeEffect.ISOLATED, NodeEffect.PAUSED, NodeEffect.DOWN, NodeEffect.ABSENT)
+
 
 class DataEffect(Enum):
     """What happens to the data that the nodes have stored."""

@@ -31,8 +31,9 @@ def merge_fault_periods(faults: Iterable[FaultInterval]) -> list[Period]:
 def find_main_periods(
     episodes: Iterable[RecordedEpisode], faults: Sequence[FaultInterval]
 ) -> list[Period]:
-    """Return when the last fault of each episode was active. Earlier faults only prepare it.
+    """Return when the faults of each episode were active, apart from those that only prepare it.
 
+    A preparation is not the last fault, and leaves its nodes in the cluster.
     `faults` must be sorted by their start.
     """
     periods = []
@@ -40,7 +41,11 @@ def find_main_periods(
         own = _select_episode_faults(episode, faults)
         if own:
             # A rolling fault has an interval for each node.
-            start = next(fault.start for fault in own if fault.package == own[-1].package)
+            start = next(
+                fault.start
+                for fault in own
+                if fault.package == own[-1].package or fault.type.node_effect.takes_node_out
+            )
             periods.append((start, min(own[-1].effect_end, episode.end)))
     return periods
 

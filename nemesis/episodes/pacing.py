@@ -25,7 +25,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import FaultReport
-from weaklink.nemesis.catalog import NodeEffect, get_fault_type
+from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.episodes.visits import EpisodeVisit, has_own_targets
 from weaklink.nemesis.faults.fault_report import NOTHING_TO_HEAL
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
@@ -42,7 +42,6 @@ COOL_DOWN = 300 * MS
 COOL_DOWN_TIMEOUT = 2 * SECOND
 MAX_HEAL_ATTEMPTS = 5
 RECENT_UPDATES = 100  # A key that is not among this many updates is no longer in use.
-_TAKES_NODES_OUT = (NodeEffect.ISOLATED, NodeEffect.PAUSED, NodeEffect.DOWN, NodeEffect.ABSENT)
 
 
 class ServiceObserver:
@@ -281,4 +280,4 @@ def _takes_nodes_out(fault: ComponentSpec, target: Target) -> bool:
     """
     if not isinstance(target, NodeSetTarget) or fault.options.get("direction", "both") != "both":
         return False
-    return get_fault_type(fault.name, fault.options).node_effect in _TAKES_NODES_OUT
+    return get_fault_type(fault.name, fault.options).node_effect.takes_node_out

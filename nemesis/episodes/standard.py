@@ -26,6 +26,7 @@ from weaklink.nemesis.targets import ONE_OF, OTHERS, TOGETHER, TargetName
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.nemesis.validation.declarations import list_default_faults
 
+POWER_FAILURE = "power-failure"  # To exclude this episode is to exclude all that cut the power.
 DEFAULT_CLIENT_TIMEOUT = SECOND
 DEFAULT_CLOCK_STEP = 30 * SECOND  # It outlasts the leases of most systems.
 # The standard test has these even for a system that declares no faults. The first is preparation.
@@ -90,6 +91,10 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
 
     # An old leader runs beside a new one, and its clients stay with it.
     yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
+    # It returns while its clients still wait for updates that the others have replaced, and while
+    # it is close enough to catch up without a snapshot.
+    brief_partition = _fault("partition", "50ms")
+    yield StandardEpisode("isolate-briefly", (brief_partition,), min_nodes=2)
     # It wakes up with requests waiting, just after it was replaced.
     yield StandardEpisode("pause", (_fault("pause", "500ms"),))
     # Replies come too late, so that requests are repeated although they took effect.
@@ -103,17 +108,18 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     # It recovers from a damaged log, and has much to catch up on.
     slow_disk = _fault("slow-disk", "700ms", delay="300ms")
     yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), slow_disk)
-    # It is behind, and is the only candidate when the others return.
+    # It is behind, perhaps with a longer log, and is the only candidate when the others return.
     kill_others = _fault("kill", "200ms", targets=OTHERS)
-    yield StandardEpisode(
-        "stale-candidate", (_fault("partition", "300ms"), kill_others), min_nodes=2
-    )
-    # No node has more than what it has handed to the operating system.
-    yield StandardEpisode("crash-all", (_fault("kill", "200ms", targets=all_nodes),), min_nodes=2)
+    yield StandardEpisode("stale-candidate", (brief_partition, kill_others), min_nodes=2)
     # No node has more than what it has synced.
     slow_disks = _fault("slow-disk", "700ms", delay="100ms", targets=all_nodes)
     power_failure = _fault("lose-unsynced", "200ms", targets=all_nodes)
-    yield StandardEpisode("power-failure", (power_failure,), slow_disks)
+    yield StandardEpisode(POWER_FAILURE, (power_failure,), slow_disks)
+    # No node can repair another's log. The next episode makes each read its repaired log again.
+    torn_writes = _fault("torn-write", "200ms", targets=all_nodes)
+    yield StandardEpisode("torn-write-all", (torn_writes,), slow_disks, min_nodes=2)
+    # No node has more than what it has handed to the operating system.
+    yield StandardEpisode("crash-all", (_fault("kill", "200ms", targets=all_nodes),), min_nodes=2)
     restart = _fault("restart", targets=all_nodes, node_interval="500ms")
     yield StandardEpisode("rolling-restart", (restart,))
 
@@ -264,6 +270,8 @@ def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> st
     if reason := excluded.get(fault_type.name):
         return reason
     if fault_type.data_effect is DataEffect.LOSES_UNSYNCED:  # It is a crash, and worse.
+        if POWER_FAILURE in plan.excluded_episodes:
+            return plan.excluded_episodes[POWER_FAILURE] or "Power failures are excluded."
         if reason := excluded.get("kill") or excluded.get("lose-unsynced"):
             return reason
     if isinstance(system, StdioSystem) and fault_type.node_effect is NodeEffect.DOWN:

@@ -58,6 +58,8 @@ def list_targets(plan: Plan, episode: str) -> list[str]:
 def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> None:
     plan = load(PROGRAM)
     assert list_faults(plan).keys() == CORE | {
+        "isolate-briefly",
+        "torn-write-all",
         "stale-candidate",
         "rolling-restart",
         "partial-partition",
@@ -125,7 +127,8 @@ def test_partial_partition_cuts_a_link_of_whichever_node_leads(nodes: int) -> No
 def test_excluded_episode_is_left_out_with_its_reason() -> None:
     plan = load(PROGRAM, excluded_episodes={"power-failure": "It is a cache."})
     assert "power-failure" not in list_faults(plan)
-    assert plan.excluded_episodes == {"power-failure": "It is a cache."}
+    power_cuts = ("power-failure", "torn-write", "torn-write-all")
+    assert plan.excluded_episodes == dict.fromkeys(power_cuts, "It is a cache.")
 
 
 def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
@@ -133,6 +136,7 @@ def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
     assert plan.excluded_episodes.keys() == {
         "crash",
         "torn-write",
+        "torn-write-all",
         "stale-candidate",
         "crash-all",
         "power-failure",
@@ -145,7 +149,7 @@ def test_missing_preparation_is_dropped_but_a_missing_fault_is_recorded(
     missing_faults.update(["slow-disk", "torn-write"])
     plan = load(PROGRAM)
     assert list_faults(plan)["power-failure"] == ["lose-unsynced"]
-    assert plan.unavailable_episodes.keys() == {"torn-write"}
+    assert plan.unavailable_episodes.keys() == {"torn-write", "torn-write-all"}
 
 
 def test_saved_plan_lists_its_episodes_and_loads_unchanged(tmp_path: Path) -> None:
