@@ -37,6 +37,7 @@ from weaklink.nemesis.faults.process import ProcessNemesis
 
 DEFAULT_DOWNTIME = 100 * MS  # Per node, unless the plan gives a `duration`.
 RETRY_DELAY = 100 * MS  # Added to `node_interval`, which may be 0, after a skipped attempt.
+MAX_RETRY_TIME = 60 * SECOND  # A node that has exited by itself may never return.
 NEXT_NODE = "next"  # As the target of a stop op: roll back only the next node.
 
 
@@ -88,7 +89,7 @@ class RollingNemesis:
 
     Each start op affects the next node, `node_interval` after the previous one. The rollout stops
     if a node fails to come back. In a rollout to several nodes, those that are paused or down go
-    last, and skipped attempts are repeated.
+    last, and skipped attempts are repeated for up to a minute.
 
     Without `rollback`, each node is healed before the next is affected, and the duration applies to
     each node. With it, all nodes are affected first, and after the duration they are rolled back
@@ -110,6 +111,7 @@ class RollingNemesis:
         self._rollback = rollback
         self._remaining: tuple[NodeId, ...] = ()  # The nodes that the rollout has not reached.
         self._retry_node: NodeId | None = None  # Remains if the pending start op is skipped.
+        self._retry_time: Nanos = 0  # For how long all attempts have been skipped.
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
         """Return the schedule that applies the fault to all its targets, one node at a time.
@@ -164,13 +166,24 @@ class RollingNemesis:
         if admin_op_failed or any(isinstance(action, StartNode | Reconfigure) for action in failed):
             self._remaining = ()
         elif retry_node and completion.value["state"] == "skipped":
-            self._remaining += (retry_node,)
+            self._retry_later(retry_node)
+        elif op.f == self._start_f:
+            self._retry_time = 0
         remaining = self._remaining
         if self._rollback is not None and op.f != self._start_f:
             remaining = self._rollback.rollback_nodes
         if not remaining:
             return completion
         return replace(completion, value={**completion.value, "remaining": list(remaining)})
+
+    def _retry_later(self, node: NodeId) -> None:
+        """Put a skipped node last, or give up on the rollout. An episode has no other limit."""
+        self._retry_time += self._node_interval + RETRY_DELAY
+        if self._retry_time <= MAX_RETRY_TIME:
+            self._remaining += (node,)
+        else:
+            self._remaining = ()
+            self._retry_time = 0
 
 
 def _select_rollout_nodes(op: Op, view: ClusterView, rng: Random) -> tuple[NodeId, ...]:

@@ -139,3 +139,15 @@ def test_paused_node_is_restarted_for_its_rollback(pause):
     ]
     run_fault_packages(cluster, faults)
     assert cluster.is_healed and list_terminated_nodes(cluster) == ["n1", "n1"]
+
+
+def test_rollout_gives_up_on_a_node_that_never_returns():
+    cluster = FakeFaultCluster(3)
+    faults = [
+        make_fault_package("kill", targets="n3", at="1s", duration="1000s"),
+        make_fault_package("restart", targets="all", at="2s"),
+    ]
+    reports = run_fault_packages(cluster, faults, 300 * SECOND)
+    last, report = [(op, report) for op, report in reports if op.f == "restart"][-1]
+    assert sorted(list_terminated_nodes(cluster)) == ["n1", "n2"]
+    assert 60 * SECOND < last.time < 100 * SECOND and not report.remaining
