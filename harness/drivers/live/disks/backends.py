@@ -25,7 +25,6 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import file_damage, fuse, io_errors, seccomp
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.hosts.host import (
-    SIGNAL_TIMEOUT_S,
     Host,
     ProcessHandle,
     ProcessSpec,
@@ -48,6 +47,7 @@ BACKEND_MODULES: dict[str, ModuleType] = {  # In order of preference.
     DiskBackend.SYSCALLS: seccomp,
 }
 SYNC_TIMEOUT_S = 60.0
+UNMOUNT_TIMEOUT_S = 60.0  # Generous, because a node whose disk is not mounted again stays down.
 MAX_MOUNT_POLLS = 1000  # 20 s in total.
 MOUNT_POLL_INTERVAL_S = 0.02
 MAX_NOTED_CHANGES = 5
@@ -294,7 +294,7 @@ class ExternalDisks:
         """Unmount the disk of a node that is down."""
         fuse_process = self._fuse_processes.pop(member.name)
         fuse_process.signal(signal.SIGTERM)
-        async with asyncio.timeout(SIGNAL_TIMEOUT_S):
+        async with asyncio.timeout(UNMOUNT_TIMEOUT_S):
             await fuse_process.exited.wait()
         await fuse_process.reap()
-        await member.host.run(fuse.unmount_command(member.directory), timeout_s=SIGNAL_TIMEOUT_S)
+        await member.host.run(fuse.unmount_command(member.directory), timeout_s=UNMOUNT_TIMEOUT_S)
