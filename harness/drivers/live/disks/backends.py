@@ -24,11 +24,7 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import file_damage, fuse, io_errors, seccomp
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
-from weaklink.harness.drivers.live.hosts.host import (
-    Host,
-    ProcessHandle,
-    ProcessSpec,
-)
+from weaklink.harness.drivers.live.hosts.host import Host, ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions
 from weaklink.harness.drivers.live.shared_int_array import read_slots
 from weaklink.harness.history.formatting import pluralize
