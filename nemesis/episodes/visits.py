@@ -8,7 +8,6 @@ from itertools import groupby
 from msgspec import Struct
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
@@ -84,6 +83,8 @@ def list_tested_services(system: System) -> list[str]:
     """
     if len(system.services) < 2 or not isinstance(system, ExternalSystem):
         return []
+    from weaklink.harness.client.services import MultiServiceSystem  # Slow to import.
+
     auxiliaries = system.auxiliaries if isinstance(system, MultiServiceSystem) else {}
     shards = system.capabilities.shard_services
     return sorted(

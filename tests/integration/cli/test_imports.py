@@ -189,7 +189,7 @@ for system in ("raft", "zookeeper", "craq"):
         ("weaklink.harness.pytest_plugin", {"click", "msgspec", "weaklink.harness.base.errors"}),
         (
             "weaklink.harness.drivers.live.node_main",
-            {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis"},
+            {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis.faults"},
         ),
     ],
     ids=["entry point", "pytest plugin", "live node"],
