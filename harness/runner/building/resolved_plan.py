@@ -27,7 +27,11 @@ from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.runner.building.workload_builder import create_workload_builder, try_build
-from weaklink.harness.runner.building.workload_defaults import apply_defaults
+from weaklink.harness.runner.building.workload_defaults import (
+    apply_defaults,
+    infer_defaults,
+    record_promises,
+)
 from weaklink.nemesis.validation.declarations import add_plan_faults
 
 _SystemBuilder = Callable[[SystemSpec], System]
@@ -105,6 +109,8 @@ class ResolvedPlan:
         self.unbound_system = self._build_system() if system_only else self._resolve()
         if self.unbound_system:
             self._apply_workload_defaults()
+        elif history is not None and self.valid_workload:
+            self.valid_workload = infer_defaults(plan, history, self.valid_workload, self.nodes)
         if self.valid_system and self.valid_workload:
             self.valid_workload = _select_variant(self.valid_workload, self.valid_system)
         if self.valid_system and (plan.fuzz.tolerated_faults or plan.fuzz.excluded_faults):
@@ -246,6 +252,8 @@ class ResolvedPlan:
             self.valid_workload = apply_defaults(
                 self.plan, self.valid_system, self.valid_workload, self.nodes
             )
+            if is_import_path(self.plan.system.name):  # A later check cannot ask the system.
+                self.plan = record_promises(self.plan, self.valid_system)
 
 
 def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:

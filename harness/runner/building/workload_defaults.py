@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload, omit_znode_delete
+from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
@@ -17,6 +18,7 @@ from weaklink.harness.runner.building import components
 DELETE_RATIO = 0.2
 CAS_RATIO = 0.5
 COLD_RATIO = 0.15
+_REGISTER_WORKLOADS = ("register", "cas-register")
 _KEY_OPTIONS = frozenset({"keys", "writes_per_key", "key_distribution"})
 
 
@@ -24,8 +26,34 @@ def apply_defaults(
     plan: Plan, system: System, workload: Workload, nodes: Sequence[NodeId]
 ) -> Workload:
     """Return the plan's `workload`, or another if a default applies that the plan does not set."""
+    return _rebuild(plan, workload, nodes, _choose_defaults(plan, system))
+
+
+def infer_defaults(
+    plan: Plan, history: History, workload: Workload, nodes: Sequence[NodeId]
+) -> Workload:
+    """Work like `apply_defaults` for a saved run, whose system is code that may not be imported."""
+    if plan.workload.name not in _REGISTER_WORKLOADS:
+        return workload
+    sent = {call.invoke.f for call in history.calls} - workload.required_operations
+    defaults = {"delete_ratio": DELETE_RATIO} if "delete" in sent else {}
+    if "cas" in sent:
+        defaults["cas_ratio"] = CAS_RATIO
+    return _rebuild(plan, workload, nodes, defaults)
+
+
+def record_promises(plan: Plan, system: System) -> Plan:
+    """Return a plan whose workload states the promises that it would take from the system."""
     spec = plan.workload
-    defaults = _choose_defaults(plan, system)
+    promises = _choose_promises(plan, system)
+    added = {key: value for key, value in promises.items() if spec.options.get(key) is None}
+    return replace(plan, workload=replace(spec, options={**spec.options, **added}))
+
+
+def _rebuild(
+    plan: Plan, workload: Workload, nodes: Sequence[NodeId], defaults: Mapping[str, Any]
+) -> Workload:
+    spec = plan.workload
     added = {key: value for key, value in defaults.items() if spec.options.get(key) is None}
     if not added:
         return workload
@@ -37,6 +65,12 @@ def apply_defaults(
 
 
 def _choose_defaults(plan: Plan, system: System) -> dict[str, Any]:
+    if plan.workload.name in _REGISTER_WORKLOADS and plan.ops is None:
+        return _choose_register_defaults(plan, system)
+    return _choose_promises(plan, system)
+
+
+def _choose_promises(plan: Plan, system: System) -> dict[str, Any]:
     name = plan.workload.name
     capabilities = system.capabilities
     if name in ("append", "rw-register") and capabilities.isolation_level:
@@ -47,8 +81,6 @@ def _choose_defaults(plan: Plan, system: System) -> dict[str, Any]:
         return {"stale_reads": True}
     if name == "counter" and capabilities.has_stale_reads:
         return {"monotonic_reads": False}
-    if name in ("register", "cas-register") and plan.ops is None:
-        return _choose_register_defaults(plan, system)
     return {}
 
 
