@@ -134,6 +134,11 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     def single(name: str, fault: ComponentSpec, min_replicas: int = 1) -> StandardEpisode:
         return StandardEpisode(name, (fault,), min_replicas=min_replicas)
 
+    # A leader that keeps a follower may take that for a quorum.
+    minority: Any = f"{prefix}minority"
+    if [name.word for name in targets[:2]] == ["leader", "follower"]:
+        minority = {TOGETHER: [str(name) for name in targets[:2]]}
+    yield single("isolate-minority", _fault("partition", "2s", targets=minority), 5)
     cut = _select_partial_cuts(system, targets)
     yield single("partial-partition", _fault("partition", "2s", **cut), 3)
     if not isinstance(system, ExternalSystem):  # TCP would hide all of this from a program.

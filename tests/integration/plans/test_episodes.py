@@ -185,10 +185,13 @@ def test_shrinking_starts_from_the_episode_that_failed() -> None:
     ]
 
 
-@pytest.mark.parametrize("bug", ["reads-without-round", "ack-before-fsync", "minority-quorum"])
-def test_standard_test_finds_a_seeded_bug_from_what_clients_see(bug: str) -> None:
+@pytest.mark.parametrize(
+    ("bug", "nodes"), [("reads-without-round", 3), ("ack-before-fsync", 3), ("minority-quorum", 5)]
+)
+def test_standard_test_finds_a_seeded_bug_from_what_clients_see(bug: str, nodes: int) -> None:
     plan = {
         "system": {"name": "raft", "bug": bug},
+        "nodes": nodes,
         "workload": "register",
         "nemesis": "standard",
         "driver_options": {"invariants": False},
