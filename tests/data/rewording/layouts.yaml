@@ -1,4 +1,5 @@
 name: layouts
+seed: 5
 system: {name: craq, bug: two-configs-one-epoch}
 workload: {name: register, keys: 1}
 nemesis:
