@@ -43,7 +43,7 @@ families:
         text: >
           Stale reads are allowed here, but the reads of one client or node must never go backward.
           The later read returned older data than the earlier one.
-        source: {command: run, plan: craq-eventual-steady, time_limit: 15s, set: [system.bug=restart-goes-back, *no_invariants]}
+        source: {command: run, plan: craq-eventual-steady, time_limit: 15s, seed: 7, set: [system.bug=restart-goes-back, *no_invariants]}
       - kind: too-many-versions-behind
         title: Read that is too many versions behind
         text: >
@@ -496,7 +496,7 @@ families:
         text: >
           Opening a session is itself an entry in the log. This request was answered from a zxid
           before that entry, at which its session did not exist.
-        source: {command: run, plan: zookeeper-moves, time_limit: 20s, set: [system.bug=zxid-reuse, *no_invariants]}
+        source: {command: run, plan: zookeeper-moves, time_limit: 20s, seed: 20, set: [system.bug=zxid-reuse, *no_invariants]}
       - kind: acknowledged-write-lost
         title: Lost write
         text: >
