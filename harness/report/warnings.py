@@ -123,9 +123,14 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
     """
     by_f: dict[str, list[Op]] = defaultdict(list)
     by_node: dict[str, list[Op]] = defaultdict(list)
-    for request in get_ledger(history).requests:
+    ledger = get_ledger(history)
+    for request in ledger.requests:
         completion = request.call.completion
-        if completion is not None and request.outcome is not Outcome.REFUSED:
+        # The refusal of a conditional operation looks like a rejection.
+        is_refused = request.outcome is Outcome.REFUSED or (
+            request.outcome is Outcome.REJECTED and ledger.is_refusal(request)
+        )
+        if completion is not None and not is_refused:
             by_f[completion.f].append(completion)
             if completion.node:
                 by_node[completion.node].append(completion)
