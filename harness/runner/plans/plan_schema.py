@@ -15,6 +15,7 @@ from weaklink.harness.base.options import Options, compile_shape, options_type
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.schema import (
+    STANDARD_TEST,
     LogRules,
     PlanDocument,
     list_default_sections,
@@ -34,6 +35,10 @@ _SYSTEM_FILE = {
     "type": "string",
     "pattern": r"\.ya?ml$",
 }
+
+
+class StandardTestOptions(Options):
+    """The standard test, which has no options."""
 
 
 def format_plan_schema() -> str:
@@ -195,6 +200,7 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
 def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
     """Return the JSON Schema for one entry of a plan's `nemesis` list."""
     structs = {name: _require_options_type(factory) for name, factory in FAULTS.items()}
+    structs[STANDARD_TEST] = StandardTestOptions
     schema = _component_schema(builder, "fault", structs, {}, {})
     schedule = {"properties": builder.build_struct(ScheduleOptions)["properties"]}
     schema["then"]["allOf"].append({"if": _has_key("fault", _PLUGIN), "then": schedule})

@@ -179,6 +179,8 @@ def load_script(script: Script, variant: str, a: str, b: str, is_columnar: bool 
 
 def find_verdict(model: str, history: History | str) -> str:
     assert isinstance(history, History), history
+    if model == "lock":  # It compares no other values than fencing tokens.
+        model = 'lock:{"fencing": true}'
     options = CheckOptions(
         model, 10**12, 2**30, max_staleness=0 if model == "bounded-staleness" else None
     )

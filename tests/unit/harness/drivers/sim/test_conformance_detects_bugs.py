@@ -143,157 +143,157 @@ def _never_reject(*_: Any) -> str:
 
 SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_partition_drops_messages,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_clients_can_be_partitioned,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_delay_increases_latency,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_packet_loss_is_applied_and_counted,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_duplication_is_applied_and_counted,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_reordering_is_applied_and_counted,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.cluster.SimNetwork.add",
         _apply_in_both_directions,
         conformance.check_one_way_partition_allows_reverse_traffic,
     ),
     (
-        "drivers.sim.cluster.SimNetwork.heal",
+        "harness.drivers.sim.cluster.SimNetwork.heal",
         _heal_all_tags,
         conformance.check_link_faults_heal_independently,
     ),
     (
-        "drivers.sim.cluster.SimDisk.sync",
+        "harness.drivers.sim.cluster.SimDisk.sync",
         _never_sync,
         conformance.check_acknowledged_writes_survive_kill,
     ),
     (
-        "drivers.sim.cluster.SimDisk._apply",
+        "harness.drivers.sim.cluster.SimDisk._apply",
         _always_append,
         conformance.check_snapshot_replaces_earlier_records,
     ),
     (
-        "drivers.sim.cluster.SimDisk._apply",
+        "harness.drivers.sim.cluster.SimDisk._apply",
         _always_append,
         conformance.check_compaction_preserves_records,
     ),
     (
-        "drivers.sim.simulator.StateMachineSimulator._persist",
+        "harness.drivers.sim.simulator.StateMachineSimulator._persist",
         _sync_late,
         conformance.check_acknowledged_writes_survive_kill,
     ),
     (
-        "drivers.sim.cluster.SimEndpoint.cancel_timers",
+        "harness.drivers.sim.cluster.SimEndpoint.cancel_timers",
         _keep_timers,
         conformance.check_kill_cancels_timers,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.pause",
+        "harness.drivers.sim.fault_target.SimCluster.pause",
         _pretend_to_pause,
         conformance.check_pause_defers_input_and_preserves_state,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.resume",
+        "harness.drivers.sim.fault_target.SimCluster.resume",
         _drop_inbox_on_resume,
         conformance.check_pause_defers_input_and_preserves_state,
     ),
     (
-        "drivers.sim.client_pool.SimClientPool._retire",
+        "harness.drivers.sim.client_pool.SimClientPool._retire",
         _reuse_retired_client,
         conformance.check_info_retires_process,
     ),
     (
-        "injection.actions.RoleTracker.clear",
+        "nemesis.runtime.actions.RoleTracker.clear",
         _do_nothing,
         conformance.check_role_with_highest_epoch_wins,
     ),
     (
-        "injection.actions.MembershipTracker.on_membership_report",
+        "nemesis.runtime.actions.MembershipTracker.on_membership_report",
         _trust_latest_report,
         conformance.check_view_has_latest_membership,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.wipe",
+        "harness.drivers.sim.fault_target.SimCluster.wipe",
         _wipe_nothing,
         conformance.check_wiped_node_starts_empty,
     ),
     (
-        "drivers.sim.client_pool.SimClientPool.on_observe",
+        "harness.drivers.sim.client_pool.SimClientPool.on_observe",
         _observe_all,
         conformance.check_admin_op_blocks_next_action,
     ),
     (
-        "drivers.sim.client_pool.SimClientPool._finish_admin_op",
+        "harness.drivers.sim.client_pool.SimClientPool._finish_admin_op",
         _always_report_ok,
         conformance.check_unanswered_admin_op_times_out,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.node_states",
+        "harness.drivers.sim.fault_target.SimCluster.node_states",
         lambda self: {},
         conformance.check_final_states_and_logs_are_saved,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.set_clock",
+        "harness.drivers.sim.fault_target.SimCluster.set_clock",
         _pretend_to_set_clock,
         conformance.check_clock_bump_and_reset,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.set_clock",
+        "harness.drivers.sim.fault_target.SimCluster.set_clock",
         _pretend_to_set_clock,
         conformance.check_clock_strobe_oscillates,
     ),
     (
-        "drivers.sim.fault_target.SimCluster.set_clock",
+        "harness.drivers.sim.fault_target.SimCluster.set_clock",
         _shift_timers_with_clock,
         conformance.check_timers_ignore_clock_bumps,
     ),
     (
-        "drivers.sim.cluster.SimDisk.lose_unsynced",
+        "harness.drivers.sim.cluster.SimDisk.lose_unsynced",
         _keep_unsynced_writes,
         conformance.check_power_failure_loses_only_unsynced_writes,
     ),
     (
-        "drivers.sim.cluster.SimDisk.lose_unsynced",
+        "harness.drivers.sim.cluster.SimDisk.lose_unsynced",
         _keep_unsynced_writes,
         conformance.check_torn_write_is_discarded,
     ),
     (
-        "drivers.sim.simulator.StateMachineSimulator._exit_if_disk_full",
+        "harness.drivers.sim.simulator.StateMachineSimulator._exit_if_disk_full",
         _ignore_full_disk,
         conformance.check_node_exits_on_full_disk,
     ),
     (
-        "drivers.sim.cluster.SimDisk.load",
+        "harness.drivers.sim.cluster.SimDisk.load",
         _ignore_corrupt_record,
         conformance.check_corrupt_record_prevents_start,
     ),
     (
-        "injection.actions.NodeFaults.record",
+        "nemesis.runtime.actions.NodeFaults.record",
         _do_nothing,
         conformance.check_redundant_node_faults_are_skipped,
     ),
     (
-        "drivers.sim.driver.skip_reason",
+        "harness.drivers.sim.driver.skip_reason",
         _never_reject,
         conformance.check_inapplicable_actions_are_skipped,
     ),
@@ -312,6 +312,6 @@ def test_conformance_suite_detects_seeded_driver_bug(
     check: ConformanceCheck,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(f"weaklink.harness.{target}", replacement)
+    monkeypatch.setattr(f"weaklink.{target}", replacement)
     with pytest.raises((AssertionError, KeyError)):
         run_conformance_checks(SimDriver, None, check)

@@ -57,7 +57,7 @@ def record_little(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_recording_agrees_with_the_simulator(seeds: Seeds) -> None:
     reasons = set()
-    for seed in seeds((0, 9, 16, 8, 18)):
+    for seed in seeds((0, 9, 16, 8, 18, 4)):
         plan = generate_plan(("raft", "zookeeper", "craq")[seed % 3], seed)
         recording, ops = record_plan(plan)
         truth = SimulatorTruth(plan, KEYS)
