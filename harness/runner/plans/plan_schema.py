@@ -7,7 +7,7 @@ capabilities of the system, are made only by `weaklink validate`.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from weaklink import checker, systems, workloads
@@ -35,10 +35,6 @@ _SYSTEM_FILE = {
     "type": "string",
     "pattern": r"\.ya?ml$",
 }
-
-
-class StandardTestOptions(Options):
-    """The standard test, which has no options."""
 
 
 def format_plan_schema() -> str:
@@ -125,7 +121,7 @@ def _one_or_many(item: JsonSchema) -> JsonSchema:
     return {"if": {"type": "array"}, "then": {"items": item}, "else": item}
 
 
-def _name_schema(names: Mapping[str, object]) -> JsonSchema:
+def _name_schema(names: Iterable[str]) -> JsonSchema:
     return {"anyOf": [{"enum": list(names)}, _PLUGIN, VARIABLE]}
 
 
@@ -200,8 +196,10 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
 def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
     """Return the JSON Schema for one entry of a plan's `nemesis` list."""
     structs = {name: _require_options_type(factory) for name, factory in FAULTS.items()}
-    structs[STANDARD_TEST] = StandardTestOptions
     schema = _component_schema(builder, "fault", structs, {}, {})
+    # The standard test is written like a fault, but is none.
+    names = _name_schema([*structs, STANDARD_TEST])
+    schema["else"] = schema["then"]["properties"]["fault"] = names
     schedule = {"properties": builder.build_struct(ScheduleOptions)["properties"]}
     schema["then"]["allOf"].append({"if": _has_key("fault", _PLUGIN), "then": schedule})
     return schema
