@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from urllib.parse import unquote, urlsplit
 
-from weaklink.harness.client.outcome import DefiniteFailureError
+from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient
 from weaklink.harness.contracts.external_system import NodeAddress
 
@@ -17,7 +17,7 @@ async def flush_server(url: str, node: NodeAddress) -> None:
     """Flush the server at `url` if it is Redis or PostgreSQL.
 
     Raises:
-        DefiniteFailureError: If Redis does not save.
+        DefiniteFailureError, IndeterminateError: If Redis does not save.
     """
     if url.startswith("redis://"):
         await _save_redis(url, node)
@@ -32,7 +32,8 @@ async def _save_redis(url: str, node: NodeAddress) -> None:
     client = RedisTemplateClient(RedisClientFactory({}), node)
     try:
         if login := [unquote(word) for word in (parts.username, parts.password) if word]:
-            with suppress(DefiniteFailureError):  # The server may need no password.
+            # The server may need no password.
+            with suppress(DefiniteFailureError, IndeterminateError):
                 await client.execute(["AUTH", *login])
         while True:
             _, info = await client.execute(["INFO"])

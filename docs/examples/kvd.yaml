@@ -9,7 +9,8 @@ system:
     http:
       read: {get: "/kv/{key}", value_path: value, not_found_on: 404}
       write: {put: "/kv/{key}", json: {value: "{value}"}}
-      cas: {put: "/kv/{key}", json: {old: "{old}", value: "{new}"}, fail_on: 409}
+      cas: {put: "/kv/{key}", json: {old: "{old}", value: "{new}"}}
+    mismatch_if: {status: 409}
 driver: live
 workload: {name: register, keys: 3}
 nemesis:

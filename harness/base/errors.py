@@ -305,6 +305,7 @@ IS_DEFINITE_FAILURE: dict[str, bool] = {
     "timeout": False,
     "connection-lost": False,
     "commit-error": False,  # A reply to COMMIT that is not known to mean a rollback.
+    "error-reply": False,  # Neither the protocol nor the plan says what this error means.
     "malformed-response": False,  # The client could not parse the response.
     "unconfirmed": False,  # The plan says that the response does not show the outcome.
     "constraint-violated": True,  # The database rolled back the transaction.

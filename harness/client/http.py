@@ -1,4 +1,8 @@
-"""HTTP clients, which perform each operation as one or more templated requests."""
+"""HTTP clients, which perform each operation as one or more templated requests.
+
+No error status shows by itself that a request had no effect, because applications and gateways
+choose them freely. etcd, for example, answers 429 to a put that it has applied.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +19,23 @@ from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
+from weaklink.harness.client.declarations import (
+    NO_DECLARATIONS,
+    OutcomeDeclarations,
+    describe_response,
+)
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.outcome import (
-    REJECTION_CODES,
+    MISMATCH_CODES,
+    NEEDS_TARGET,
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
 from weaklink.harness.client.request_list import send_in_order
+from weaklink.harness.client.request_outcome import is_served_status
 from weaklink.harness.client.request_rendering import (
     READ_OPERATIONS,
     SETTLE_OPERATIONS,
@@ -37,7 +48,7 @@ from weaklink.harness.client.request_rendering import (
     render_url,
     render_value,
 )
-from weaklink.harness.client.requests import BODY_KEYS, HttpRequest
+from weaklink.harness.client.requests import BODY_KEYS, CONDITION_KEYS, HttpRequest
 from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
@@ -56,10 +67,13 @@ from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
 NO_CONTENT = 204
-SEE_OTHER = 303
 MAX_REDIRECTS = 3
-# Operations that had no effect if the response means "not found".
-_WRITE_OPERATIONS = frozenset(("write", "cas", "add", "enqueue", "transfer", *SETTLE_OPERATIONS))
+# Every 2xx status confirms a request (RFC 9110, section 15.3), except for these.
+_INCOMPLETE_STATUSES = {
+    202: "the request was accepted, but may not have been processed",  # Section 15.3.3
+    206: "the response has only a part of the content",  # Section 15.3.7
+    207: "the body has a separate status for each part",  # RFC 4918, section 11.1
+}
 
 
 def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dict[str, Any]:
@@ -104,6 +118,8 @@ class HttpClientFactory:
         follow_redirects: Whether clients follow the Location header. A string is also the path to
             the leader's name or address in a JSON error response.
         resolve_node: Looks up a node by name or address.
+        declarations: What the responses to all requests mean.
+        ok_on: Further statuses that confirm any request other than a GET.
     """
 
     def __init__(
@@ -112,7 +128,11 @@ class HttpClientFactory:
         headers: Mapping[str, str] | None = None,
         follow_redirects: bool | str = False,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
+        ok_on: Collection[int] = (),
     ) -> None:
+        self.declarations = declarations
+        self.ok_on = ok_on
         self.supports = frozenset(requests)
         self.read_operations = self.supports & READ_OPERATIONS
         self.requests = {
@@ -156,12 +176,14 @@ class HttpTemplateClient:
 
         async def send(index: int) -> HttpReply:
             if index == len(requests) - 1:
-                return await self._send_last(op, last, placeholders)
-            reply = await self.send(requests[index], placeholders, self._session)
+                return await self._send(last, placeholders, decides=op)
+            reply = await self._send(requests[index], placeholders)
             placeholders.update(self._capture_values(requests[index], placeholders, reply))
             return reply
 
         response = await send_in_order(requests, send)
+        if response.not_found and op.f in NEEDS_TARGET:
+            raise DeclaredFailureError(MISMATCH_CODES.get(op.f, "refused"))
         if op.f in ("dequeue", "receive") and response.raw.status_code == NO_CONTENT:
             return ok(op, None, node=response.node.name)
 
@@ -178,18 +200,6 @@ class HttpTemplateClient:
         if op.f == "receive" and value is not None:
             self._receipt = self._capture_values(last, placeholders, response)
         return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
-
-    async def _send_last(
-        self, op: Op, request: HttpRequest, placeholders: Mapping[str, Any]
-    ) -> HttpReply:
-        """Send the last request of `op`, and give a rejection the code that its workload uses."""
-        try:
-            response = await self.send(request, placeholders, self._session)
-            if response.not_found and op.f in _WRITE_OPERATIONS:
-                raise DeclaredFailureError("refused")
-        except DeclaredFailureError as error:
-            raise DeclaredFailureError(REJECTION_CODES.get(op.f, "refused")) from error
-        return response
 
     def _capture_values(
         self, request: HttpRequest, placeholders: Mapping[str, Any], response: HttpReply
@@ -211,10 +221,12 @@ class HttpTemplateClient:
             register_if_credential(name, request.capture[name], value)
         return captured
 
-    async def send(
-        self, template: HttpRequest, placeholders: Mapping[str, Any], session: HttpSession
+    async def _send(
+        self, template: HttpRequest, placeholders: Mapping[str, Any], decides: Op | None = None
     ) -> HttpReply:
-        """Send one request with the cookies of `session`, following redirects if they are enabled.
+        """Send one request, following redirects if they are enabled.
+
+        `decides` is the operation, if this is its last request.
 
         Raises:
             DefiniteFailureError: If the request was rejected or not sent.
@@ -232,7 +244,7 @@ class HttpTemplateClient:
         leader = ""
         for _ in range(MAX_REDIRECTS + 1):
             try:
-                response, parsed = await session.send(self._http, template, request)
+                response, parsed = await self._session.send(self._http, template, request)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
                 raise _make_undelivered_error(format_client_error(error), leader) from error
             except httpx.HTTPError as error:
@@ -241,9 +253,9 @@ class HttpTemplateClient:
             status = response.status_code
             if INJECTED_RESPONSE_HEADER in response.headers:  # `ok_on` and the like do not apply.
                 raise _make_undelivered_error(f"a fault responded with status {status}", leader)
-            is_success = response.is_success or (status == SEE_OTHER and not template.get)
-            outcome = classify_response(template, parsed, is_success=is_success)
-            if outcome:
+            if decides:
+                self._factory.declarations.raise_if_mismatch(decides, parsed)
+            if outcome := self._classify(template, response, parsed, decides):
                 return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
 
             leader = self._redirect_target(response)
@@ -260,6 +272,29 @@ class HttpTemplateClient:
 
         raise IndeterminateError(f"status-{status}", f"more than {MAX_REDIRECTS} redirects")
 
+    def _classify(
+        self, template: HttpRequest, raw: httpx.Response, parsed: ServiceResponse, op: Op | None
+    ) -> DeclaredOutcome | None:
+        """Classify a response by the request's own keys, and otherwise by those of the client.
+
+        Returns and raises as `classify_response` does.
+        """
+        status = parsed.status
+        is_success = (raw.is_success and status not in _INCOMPLETE_STATUSES) or (
+            status in self._factory.ok_on and not template.get
+        )
+        is_redirected = not is_success and self._redirect_target(raw)
+        if not (is_redirected or _is_declared(template, parsed, is_success=is_success)):
+            self._factory.declarations.raise_if_declared(parsed)
+        try:
+            return classify_response(template, parsed, is_success=is_success)
+        except DeclaredFailureError:
+            if op and op.f == "acquire" and is_served_status(status):
+                raise DeclaredFailureError("busy") from None
+            if raw.is_error:
+                raise DeclaredFailureError(*describe_response(parsed, is_definite=True)) from None
+            raise
+
     def _redirect_target(self, response: httpx.Response) -> str:
         """Return the URL or node that a response redirects to, or "" if there is none to follow."""
         follow = self._factory.follow_redirects
@@ -274,6 +309,14 @@ class HttpTemplateClient:
         self._http.close()
 
 
+def _is_declared(template: HttpRequest, response: ServiceResponse, *, is_success: bool) -> bool:
+    """Return whether a request's own keys, such as `fail_on`, say what a response means."""
+    statuses = (*template.ok_on, *template.fail_on, *(() if is_success else template.not_found_on))
+    return response.status in statuses or any(
+        response.matches_any(getattr(template, key)) for key in CONDITION_KEYS
+    )
+
+
 def _make_undelivered_error(detail: str, redirect_target: str) -> Exception:
     """Classify a request that did not reach its node.
 
@@ -285,8 +328,8 @@ def _make_undelivered_error(detail: str, redirect_target: str) -> Exception:
     return DefiniteFailureError("unavailable", detail)
 
 
-def _make_status_error(response: httpx.Response) -> Exception:
-    """Classify an unsuccessful response that matches none of the plan's conditions."""
+def _make_status_error(response: httpx.Response) -> IndeterminateError:
+    """Describe an unsuccessful response that matches none of the plan's conditions."""
     status = response.status_code
     error_code = f"status-{status}"
     if response.is_redirect:
@@ -295,10 +338,9 @@ def _make_status_error(response: httpx.Response) -> Exception:
             f"redirected to {response.headers.get('location', 'no location')}; request that "
             "path, or classify the redirect with `ok_on`, `fail_on`, `ok_if` or `fail_if`",
         )
-    detail = truncate_middle(response.text, 200)
-    if response.is_client_error and status != httpx.codes.REQUEST_TIMEOUT:
-        return DefiniteFailureError(error_code, detail)
-    return IndeterminateError(error_code, detail)
+    if meaning := _INCOMPLETE_STATUSES.get(status):
+        return IndeterminateError(error_code, f"{meaning}; if it is final, add `ok_on: {status}`")
+    return IndeterminateError(error_code, truncate_middle(response.text, 200))
 
 
 def _extract_value(

@@ -22,6 +22,7 @@ from typing import Any
 from msgspec import json
 
 from weaklink.harness.base.options import Count, OptionCode, OptionError, Options
+from weaklink.harness.client.declarations import NO_DECLARATIONS, ErrorResponse, OutcomeDeclarations
 from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.client.request_rendering import format_text
 from weaklink.harness.client.stored_values import decode_stored_value
@@ -107,7 +108,10 @@ class KafkaClientFactory:
     supports = frozenset({"send", "poll", "assign"})
     read_operations = frozenset({"poll", "assign"})
 
-    def __init__(self, options: KafkaClientOptions) -> None:
+    def __init__(
+        self, options: KafkaClientOptions, declarations: OutcomeDeclarations = NO_DECLARATIONS
+    ) -> None:
+        self.declarations = declarations
         self._options = options
         self._creations: dict[str, asyncio.Task[Any]] = {}  # By topic.
         self._logger = logging.getLogger("librdkafka")  # Otherwise it writes to the terminal.
@@ -197,7 +201,13 @@ class KafkaProtocolClient:
             await self._call(self._producer.poll, _WAIT_S)
         error, message = reports[0]
         if error:
-            raise IndeterminateError("unavailable", _describe_error(error))
+            # A broker can report an error, such as NOT_ENOUGH_REPLICAS_AFTER_APPEND, for a message
+            # that it has stored.
+            description = _describe_error(error)
+            self._factory.declarations.raise_if_declared(
+                ErrorResponse(description, code=error.name())
+            )
+            raise IndeterminateError("unavailable", description)
         return message.offset()
 
     async def _poll(self) -> dict[Any, list[list[Any]]]:

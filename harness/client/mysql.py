@@ -16,12 +16,15 @@ from weaklink.harness.client.sql_session import (
     INVALID_STATEMENT,
     SqlColumn,
     SqlStatementError,
+    find_verb,
 )
 from weaklink.harness.contracts.external_system import ClientLibrary, NodeAddress
 
 # MySQL's default login method encrypts the password.
 ASYNCMY = ClientLibrary("asyncmy", "asyncmy", (ClientLibrary("cryptography", "cryptography"),))
-ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their tags.
+# Errors that mean a rollback or no transaction, and their tags. The numbers are those of
+# sql/share/errmsg-utf8.txt in MariaDB, and of share/messages_to_clients.txt in MySQL.
+ROLLBACK_ERRORS = {
     1020: "busy",  # A row changed after the transaction's snapshot.
     1047: "unavailable",  # The node is not in the primary component.
     1213: "busy",  # A deadlock, or a certification failure.
@@ -50,6 +53,8 @@ class MySqlSession:
     def __init__(self, node: NodeAddress, connection: Any) -> None:
         self.node = node.name
         self._connection = connection
+        # Unlike in PostgreSQL, a procedure can commit the transaction that calls it.
+        self._has_called = False
         self.rows_affected: int | None = None
         self.columns: Sequence[SqlColumn] = ()
 
@@ -96,7 +101,10 @@ class MySqlSession:
             value if isinstance(value, scalar_types) else json.encode(value).decode()
             for value in values
         ]
-        with translate_errors():
+        verb = find_verb(statement)
+        if verb in ("begin", "call"):
+            self._has_called = verb == "call"
+        with translate_errors(may_have_committed=self._has_called):
             async with self._connection.cursor() as cursor:
                 await cursor.execute(statement, parameters)
                 rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
@@ -113,7 +121,7 @@ class MySqlSession:
 
 
 @contextmanager
-def translate_errors() -> Iterator[None]:
+def translate_errors(*, may_have_committed: bool = False) -> Iterator[None]:
     """Convert asyncmy and connection errors to SqlStatementError."""
     from asyncmy.errors import MySQLError
 
@@ -123,7 +131,11 @@ def translate_errors() -> Iterator[None]:
         number = error.args[0] if error.args else None
         # The numbers below 1000 are the operating system's, and the 2000s are the client's.
         is_reply = isinstance(number, int) and (1000 <= number < 2000 or number >= 3000)
-        raise SqlStatementError(error, definite_error_code(error), is_reply=is_reply) from error
+        converted = SqlStatementError(
+            error, definite_error_code(error), is_reply=is_reply, server_code=str(number)
+        )
+        converted.may_have_committed = may_have_committed
+        raise converted from error
 
 
 def definite_error_code(error: Exception) -> str | None:

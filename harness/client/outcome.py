@@ -1,6 +1,7 @@
 """Classify client results as ok, fail or info, by one rule for all protocols.
 
-A definite success is `ok`, and a definite rejection is `fail`. Any other result is `fail` for a
+A result is `ok` or `fail` only if the protocol's specification, the server's source or the plan
+says that the operation took effect, or that it never will. Any other result is `fail` for a
 read-only operation, and `info` (indeterminate) for one that may have changed something.
 
 A protocol client therefore returns an `ok` completion, or raises:
@@ -22,6 +23,7 @@ import json
 from collections.abc import Collection
 from typing import Any, Protocol
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WeaklinkError, format_user_code_location
@@ -51,6 +53,10 @@ class DeclaredFailureError(DefiniteFailureError):
     """The plan says, as with `fail_on`, that after this response the operation had no effect."""
 
 
+class RefusalError(DefiniteFailureError):
+    """The server declined to serve the operation, whatever data it holds."""
+
+
 class IndeterminateError(Exception):
     """The operation may or may not have taken effect.
 
@@ -72,8 +78,12 @@ def describe_failure(error: BaseException) -> str:
     return format_client_error(error)
 
 
-# The error tag of each operation whose precondition does not hold.
-REJECTION_CODES = {
+CONDITIONAL_OPERATIONS = frozenset(("cas", "acquire", "release", "transfer"))
+# Operations that had no effect if the response means "not found".
+NEEDS_TARGET = frozenset(("write", "cas", "add", "enqueue", "transfer", "ack", "reject"))
+# The error tag of each operation whose precondition does not hold. Checkers take it as an
+# observation of the data, so it must not be used for a request that was merely refused.
+MISMATCH_CODES = {
     "cas": "precondition-failed",
     "dequeue": "empty",
     "receive": "empty",
@@ -88,7 +98,7 @@ def raise_if_rejected(op: Op, response: Any) -> None:
     value, or another client holds the lock.
     """
     if op.f in ("cas", "acquire", "release") and response in (None, False, 0, "0", "false", ""):
-        raise DefiniteFailureError(REJECTION_CODES.get(op.f, "refused"))
+        raise DefiniteFailureError(MISMATCH_CODES.get(op.f, "refused"))
 
 
 class ClientFactory(Protocol):
@@ -155,11 +165,7 @@ class ClassifyingClient:
                     completion, value=self._written_strings.restore_type(completion.value)
                 )
         except (DefiniteFailureError, IndeterminateError) as error:
-            is_definite = isinstance(error, DefiniteFailureError) or op.f in self._read_operations
-            details = [str(part) for part in error.args]
-            complete = fail if is_definite else info
-            reason = details if len(details) > 1 else details[0]
-            return complete(op, reason, node=error.node or op.node)
+            return complete_from_failure(op, error, is_read_only=op.f in self._read_operations)
         except Exception as error:
             return complete_from_exception(op, error, self._read_operations)
         return completion
@@ -200,6 +206,20 @@ class WrittenStrings:
         if text in self._ambiguous:
             return text
         return decode_stored_value(value.encode()) if isinstance(value, str) else value
+
+
+def complete_from_failure(
+    op: Op, error: DefiniteFailureError | IndeterminateError, *, is_read_only: bool
+) -> Op:
+    """Create the completion of an operation whose client has classified its failure."""
+    details = [str(part) for part in error.args]
+    complete = fail if is_read_only or isinstance(error, DefiniteFailureError) else info
+    return complete(
+        op,
+        details if len(details) > 1 else details[0],
+        node=error.node or op.node,
+        served=False if isinstance(error, RefusalError) else UNSET,
+    )
 
 
 def complete_from_exception(op: Op, error: BaseException, read_operations: Collection[str]) -> Op:

@@ -23,7 +23,9 @@ from weaklink.harness.client.sql_session import (
 from weaklink.harness.contracts.external_system import ClientLibrary, NodeAddress
 
 ASYNCPG = ClientLibrary("asyncpg", "asyncpg")
-ROLLBACK_SQLSTATES = {  # SQLSTATEs that mean a rollback or no transaction, and their tags.
+# SQLSTATEs that mean a rollback or no transaction, and their tags. See appendix A of PostgreSQL's
+# manual. In class 40, "transaction rollback", 40003 means that the outcome is unknown.
+ROLLBACK_SQLSTATES = {
     "23": "constraint-violated",  # The class of integrity constraint violations.
     "P0001": "constraint-violated",  # RAISE EXCEPTION in a trigger or a function.
     # Unsupported features, bad data, unknown schemas, and syntax errors or unknown names.
@@ -218,7 +220,9 @@ def _convert_error(error: Exception) -> SqlStatementError:
     sqlstate = getattr(error, "sqlstate", None) or ""
     # These prefixes mean that the connection failed, or that the server ended it.
     is_reply = bool(sqlstate) and not sqlstate.startswith(("08", "57P"))
-    return SqlStatementError(error, definite_error_code(error), is_reply=is_reply)
+    return SqlStatementError(
+        error, definite_error_code(error), is_reply=is_reply, server_code=sqlstate
+    )
 
 
 def _client_error_types() -> tuple[type[Exception], ...]:

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, Literal
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.request_trace import trace_request, trace_response
+from weaklink.harness.client.declarations import NO_DECLARATIONS, ErrorResponse, OutcomeDeclarations
 from weaklink.harness.client.keepalive import connect_with_keepalive
 from weaklink.harness.client.outcome import (
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
+from weaklink.harness.client.redis_errors import find_rejection_tag
+from weaklink.harness.client.request_codes import ERROR_REPLY
 from weaklink.harness.client.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
@@ -27,6 +29,7 @@ from weaklink.harness.client.request_rendering import (
     op_placeholders,
     render_value,
 )
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
@@ -45,8 +48,6 @@ CONDITIONAL_COMMANDS = frozenset((
     "RPOP", "SPOP", "BLPOP", "BRPOP", "LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH", "ZPOPMIN",
     "ZPOPMAX", "BZPOPMIN", "BZPOPMAX", "LMPOP", "ZMPOP", "GETDEL",
 ))  # fmt: skip
-# Redis adds the location to an error that interrupted a script, and does not undo its writes.
-_SCRIPT_ERROR = re.compile(r"user_script|user_function")
 
 
 def check_command_forms(commands: RedisCommands) -> Iterator[OptionError]:
@@ -71,6 +72,7 @@ class RedisClientFactory:
         follow_redirects: Whether clients follow the MOVED replies of Redis Cluster.
         resolve_node: Looks up a node by name or address.
         password: The password for AUTH, or "" for none.
+        declarations: What the replies to all commands mean.
     """
 
     def __init__(
@@ -79,7 +81,9 @@ class RedisClientFactory:
         follow_redirects: bool = False,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
         password: str = "",
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
     ) -> None:
+        self.declarations = declarations
         self.supports = frozenset(commands)
         self.read_operations = self.supports & READ_OPERATIONS
         self.commands = commands
@@ -112,7 +116,7 @@ class RedisTemplateClient:
         if isinstance(template, Mapping):
             return await self._run_transaction(op, template)
         command = render_value(template, op_placeholders(op))
-        node, reply = await self.execute(command)
+        node, reply = await self._execute_for(op, command)
         raise_if_rejected(op, reply)
         if op.f in READ_OPERATIONS | TAKE_OPERATIONS:
             return ok(op, reply, node=node.name)
@@ -126,7 +130,7 @@ class RedisTemplateClient:
             if f not in templates:
                 raise DefiniteFailureError("failed", f"`client.redis.txn` has no command for `{f}`")
             commands.append(render_value(templates[f], {"key": key, "value": value}))
-        node, replies = await self.execute(["EXEC"], preceding=commands)
+        node, replies = await self._execute_for(op, ["EXEC"], commands)
         if replies is None:
             raise DefiniteFailureError("refused", "the transaction was aborted")
         results = [
@@ -134,6 +138,25 @@ class RedisTemplateClient:
             for (f, key, value), reply in zip(op.value, replies, strict=True)
         ]
         return ok(op, results, node=node.name)
+
+    async def _execute_for(
+        self, op: Op, command: Sequence[Any], preceding: Sequence[Sequence[Any]] = ()
+    ) -> tuple[NodeAddress, Any]:
+        """Execute a command, and apply the plan's declarations to its reply or its error."""
+
+        def apply_declarations(response: ServiceResponse) -> None:
+            self._factory.declarations.raise_if_mismatch(op, response)
+            self._factory.declarations.raise_if_declared(response)
+
+        try:
+            node, reply = await self.execute(command, preceding)
+        except (DefiniteFailureError, IndeterminateError) as error:
+            tag, message = error.args
+            if tag in ("refused", ERROR_REPLY):
+                apply_declarations(ErrorResponse(message, code=message.partition(" ")[0]))
+            raise
+        apply_declarations(ServiceResponse(reply, is_text=True))
+        return node, reply
 
     async def execute(
         self, command: Sequence[Any], preceding: Sequence[Sequence[Any]] = ()
@@ -147,7 +170,7 @@ class RedisTemplateClient:
 
         Raises:
             DefiniteFailureError: If the command was not sent, or Redis rejected it.
-            IndeterminateError: If a script failed, possibly after it wrote something.
+            IndeterminateError: After any other error reply.
         """
         requests = []
         for words in (*preceding, command):
@@ -177,8 +200,8 @@ class RedisTemplateClient:
         """Send Redis commands to `node`, connecting if necessary, and return the last reply.
 
         Raises:
-            DefiniteFailureError: If the connection cannot be opened, or Redis replies with an
-                error.
+            DefiniteFailureError: If the connection cannot be opened, or Redis rejects a command.
+            IndeterminateError: After any other error reply.
         """
         connection = self._connections.pop(node.name, None)
         if connection and connection.is_stale:
@@ -196,25 +219,31 @@ class RedisTemplateClient:
         try:
             for args in requests[:-1]:
                 reply = await connection.execute(args)
-                if isinstance(reply, DefiniteFailureError):
-                    raise reply  # Closing the connection discards the transaction.
+                if isinstance(reply, _ErrorReply):
+                    # Closing the connection discards the transaction.
+                    raise DefiniteFailureError("refused", reply.message)
             reply = await connection.execute(requests[-1])
         except BaseException:  # Otherwise the next command would receive this reply.
             connection.close()
             raise
         self._connections[node.name] = connection
 
-        trace_response(reply.args[1] if isinstance(reply, DefiniteFailureError) else reply)
-        if isinstance(reply, DefiniteFailureError):
-            if _SCRIPT_ERROR.search(reply.args[1]):
-                raise IndeterminateError("failed", reply.args[1])
-            raise reply
-        return reply
+        if not isinstance(reply, _ErrorReply):
+            trace_response(reply)
+            return reply
+        trace_response(reply.message)
+        if find_rejection_tag(reply.message):
+            raise DefiniteFailureError("refused", reply.message)
+        raise IndeterminateError(ERROR_REPLY, reply.message)
 
     async def close(self) -> None:
         for connection in self._connections.values():
             connection.close()
         self._connections.clear()
+
+
+class _ErrorReply(Struct, frozen=True):
+    message: str
 
 
 class _RespConnection:
@@ -230,24 +259,18 @@ class _RespConnection:
         return self._reader.at_eof() or self._writer.is_closing()
 
     async def execute(self, args: list[bytes]) -> Any:
-        """Send a command, and return its reply.
-
-        An error reply is returned as a DefiniteFailureError, not raised.
-        """
+        """Send a command, and return its reply, which may be an `_ErrorReply`."""
         payload = b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
         self._writer.write(b"*%d\r\n%b" % (len(args), payload))
         return await self._read_reply()
 
     async def _read_reply(self) -> Any:
-        """Read one Redis reply, as a string, integer, list or None.
-
-        An error reply is returned as a DefiniteFailureError, not raised.
-        """
+        """Read one Redis reply, as a string, integer, list, None or `_ErrorReply`."""
         line = await self._reader.readuntil(b"\r\n")
         type_byte = line[:1]
         payload = line[1:-2]
         if type_byte == b"-":
-            return DefiniteFailureError("refused", payload.decode(errors="replace"))
+            return _ErrorReply(payload.decode(errors="replace"))
         if type_byte == b"$":
             size = int(payload)
             if size < 0:
@@ -256,9 +279,9 @@ class _RespConnection:
         if type_byte == b"*":
             items = [await self._read_reply() for _ in range(int(payload))]
             for item in items:
-                if isinstance(item, DefiniteFailureError):
+                if isinstance(item, _ErrorReply):
                     raise InfrastructureError(
-                        f"an element of the reply is an error: {item.args[1]}",
+                        f"an element of the reply is an error: {item.message}",
                         code=ErrorCode.INVALID_RESPONSE,
                     )
             return items if int(payload) >= 0 else None

@@ -32,7 +32,7 @@ from weaklink.harness.history.op import FAIL, INFO, OK
 from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
-_UNSERVED_CLIENT_ERRORS = (401, 403, 407, 408, 429)
+_UNSERVED_CLIENT_ERRORS = (401, 403, 407, 408, 421, 429)
 _NOT_SENT_ERRORS = (
     httpx.ConnectError,
     httpx.ConnectTimeout,

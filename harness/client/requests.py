@@ -43,7 +43,8 @@ class ResponseCondition(Options):
     """A test of a response. All of its keys must match.
 
     Attributes:
-        status: HTTP statuses, or exit statuses of a command. By default, any status below 500.
+        status: HTTP statuses, such as 429 or `4xx`, or exit statuses of a command. By default, any
+            status below 500.
         path: The part of the response to test, such as `errors` or `headers.location`. By default
             it is the whole body. Without `equals` and `contains`, it must exist and not be null,
             false, 0 or empty.
@@ -51,7 +52,7 @@ class ResponseCondition(Options):
         contains: Text that this part contains.
     """
 
-    status: OneOrMany[Annotated[int, Meta(ge=0, le=999)]] = ()
+    status: OneOrMany[Annotated[int, Meta(ge=0, le=999)] | Literal["4xx", "5xx"]] = ()
     path: str = ""
     equals: Any = UNSET
     contains: str = ""
@@ -68,7 +69,9 @@ class ResponseCondition(Options):
         If the condition lists status codes, it applies only to those. Otherwise it applies to every
         status below 500.
         """
-        return status in self.status if self.status else status < 500
+        if not self.status:
+            return status < 500
+        return status in self.status or f"{status // 100}xx" in self.status
 
 
 class NextPage(Options):
@@ -116,9 +119,8 @@ class HttpRequest(Options):
             `items[*].id`. By default the value is the whole body.
         not_found_on: Status codes that mean that there is no value. A 2xx code means that there is
             no value if `value_path` selects nothing.
-        fail_on: Status codes that mean that the request had no effect. For a compare-and-set, they
-            mean that the current value was a different one.
-        ok_on: Further status codes that mean success, such as 302.
+        fail_on: Status codes that mean that the request had no effect.
+        ok_on: Further status codes that mean success, such as 202 or 302.
         ok_if: Conditions under which a response is a success. If a 2xx response satisfies none,
             its outcome is unknown.
         fail_if: Conditions under which the request had no effect.

@@ -37,13 +37,16 @@ _BLOCKING_OPS = frozenset(
         "leave",
     }
 )
+# A client that finds another value, or an empty queue, says so with one of `_DATA_ERRORS`.
+_OBSERVING_OPS = frozenset({"cas", "dequeue", "receive"})
 _DATA_ERRORS = frozenset(
     {"precondition-failed", "bad-version", "empty", "present", "absent", "no-node", "node-exists",
      "not-empty", "no-children-for-ephemerals", "too-large"}
 )  # fmt: skip
 _OUTAGE_ERRORS = frozenset(
     {"connection-lost", "unavailable", "not-leader", "malformed-response", "failed",
-     "commit-error", "invalid-statement", "status-407", "status-408", "status-429"}
+     "commit-error", "invalid-statement", "error-reply", "status-407", "status-408", "status-421",
+     "status-429"}
 )  # fmt: skip
 # The client got no usable answer from the node.
 _NO_ANSWER_ERRORS = frozenset(
@@ -52,7 +55,7 @@ _NO_ANSWER_ERRORS = frozenset(
 # Messages with which Redis and SQL servers reject a request because of the server's state.
 _SERVER_STATE_MESSAGE = re.compile(
     r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
-    r"|read.?only|permission denied"
+    r"|\b(BUSY|TRYAGAIN|MOVED|ASK)\b|read.?only|permission denied"
 )
 
 
@@ -128,15 +131,15 @@ def classify_outcome(op: Op) -> Outcome:
 def identify_error(completion: Op) -> str:
     """Return the code by which an error is recognized as a refusal.
 
-    The clients of Redis and of text protocols report all of a server's errors as `refused`. The
-    server's own code is then the first word of its message.
+    The clients of Redis and of text protocols report a server's errors as `refused` or
+    `error-reply`. The server's own code is then the first word of its message.
 
     >>> from weaklink.harness.history.op import fail, invoke
     >>> identify_error(fail(invoke("write"), ["refused", "READONLY try n2"]))
     'refused-READONLY'
     """
     match completion.error:
-        case ["refused", str(message)] if word := re.search(r"\w+", message):
+        case ["refused" | "error-reply", str(message)] if word := re.search(r"\w+", message):
             return f"refused-{word[0]}"
     return str(completion.code)
 
@@ -148,7 +151,11 @@ def _is_rejection(completion: Op, code: str) -> bool:
     deletes_register = name == "delete" and completion.value is None  # A znode's has a path.
     if name in _UNCONDITIONAL_OPS or deletes_register:
         return code in _DATA_ERRORS
-    is_rejected = completion.type == FAIL and not is_outage_error(completion)
+    if name in _OBSERVING_OPS and code == "refused":
+        return False
+    # A status such as 409 is an answer, even if it does not show whether the request took effect.
+    is_answer = completion.type == FAIL or code.startswith("status-4")
+    is_rejected = is_answer and not is_outage_error(completion)
     return is_rejected or code == "unexplained-exception"
 
 

@@ -32,7 +32,13 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.client import mysql, postgres
-from weaklink.harness.client.outcome import REJECTION_CODES, DefiniteFailureError, raise_if_rejected
+from weaklink.harness.client.declarations import NO_DECLARATIONS, OutcomeDeclarations
+from weaklink.harness.client.outcome import (
+    MISMATCH_CODES,
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
@@ -65,6 +71,7 @@ from weaklink.harness.client.sql_session import (
     SqlStatementError,
     SqlStringLiteral,
     execute_setup,
+    find_verb,
     make_setup_error,
 )
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
@@ -76,7 +83,6 @@ from weaklink.harness.history.op import Op
 MODIFYING_VERBS = frozenset(("update", "delete", "merge", "replace"))
 # A server also reports a row count for other statements, such as 0 for CREATE TABLE.
 _ROW_COUNT_VERBS = MODIFYING_VERBS | {"insert", "with", "call", "execute"}
-_FIRST_KEYWORD = re.compile(r"(?:\s|(?:--|#)[^\n]*|/\*.*?\*/)*(\w*)", re.DOTALL)
 _COMMIT = re.compile(r"\s*(commit|end)\b", re.IGNORECASE)
 _RETURNING = re.compile(r"\breturning\b", re.IGNORECASE)
 # Matches a string literal, a quoted identifier or a bare placeholder.
@@ -142,8 +148,7 @@ class SqlStatement(Struct, frozen=True):
     @property
     def verb(self) -> str:
         """The first keyword after any comments, in lower case."""
-        match = _FIRST_KEYWORD.match(self.text)
-        return match[1].lower() if match else ""
+        return find_verb(self.text)
 
     def must_change_rows(self, *, is_alone: bool) -> bool:
         """Return whether changing no rows should make this statement's transaction fail.
@@ -261,6 +266,7 @@ class SqlClientFactory:
         self,
         options: SqlClientOptions,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
     ) -> None:
         self._url = options.url
         self._setup = options.setup
@@ -270,11 +276,15 @@ class SqlClientFactory:
         self._dialect = options.get_dialect()
         self._isolation = options.isolation
         self._replica_reads = options.replica_reads
-        self._operations: BuiltInSql | PlanStatements = PlanStatements(options.statements)
+        self._operations: BuiltInSql | PlanStatements = PlanStatements(
+            options.statements, declarations
+        )
         if not options.statements:
             features = list_sql_spellings(self._dialect, options.isolation)
             chooser = SpellingChooser(features, options.spellings)
-            self._operations = BuiltInSql(self._dialect, chooser, options.statement_pause)
+            self._operations = BuiltInSql(
+                self._dialect, chooser, options.statement_pause, declarations
+            )
             self._setup = (*options.setup, *self._operations.schema_statements().values())
         built_in = list_sql_operations(self._dialect, options.isolation)
         self.supports = frozenset(options.statements) or built_in
@@ -353,12 +363,17 @@ class SqlClientFactory:
 class PlanStatements:
     """The operations that a plan defines, each with its statement or its transaction."""
 
-    def __init__(self, statements: Mapping[str, str | list[str]]) -> None:
+    def __init__(
+        self,
+        statements: Mapping[str, str | list[str]],
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
+    ) -> None:
+        self._declarations = declarations
         self._statements = {f: parse_transaction(texts) for f, texts in statements.items()}
 
     def make_client(self, node: NodeId, connect: SqlConnector) -> SqlClient:
         """Return a client that opens its sessions with `connect`, and starts out at `node`."""
-        return SqlClient(node, self, connect)
+        return SqlClient(node, self, connect, declarations=self._declarations)
 
     # The methods that `SqlClient` calls.
 
@@ -388,8 +403,10 @@ class PlanStatements:
                 session.rows_affected == 0 or op.f not in TAKE_OPERATIONS | READ_OPERATIONS
             )
             if is_unchanged and statement.must_change_rows(is_alone=is_alone):
+                if statement.verb == "call":  # MySQL counts only the procedure's last statement.
+                    raise IndeterminateError("unconfirmed", "the procedure reported no changed row")
                 raise SqlPreconditionError(
-                    REJECTION_CODES.get(op.f) or ["refused", "there was no row to change"]
+                    MISMATCH_CODES.get(op.f) or ["refused", "there was no row to change"]
                 )
 
         try:

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client import sql_dialects as steps
+from weaklink.harness.client.declarations import NO_DECLARATIONS, OutcomeDeclarations
 from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.client.sql_dialects import (
@@ -141,6 +142,7 @@ class BuiltInSql:
         dialect: The server's dialect.
         chooser: The enabled spellings of that dialect.
         statement_pause: The longest random pause after each statement, in nanoseconds.
+        declarations: What the plan says about the server's errors.
 
     Attributes:
         spellings: The dialect's spellings by name.
@@ -148,8 +150,13 @@ class BuiltInSql:
     """
 
     def __init__(
-        self, dialect: SqlDialect, chooser: SpellingChooser, statement_pause: Nanos
+        self,
+        dialect: SqlDialect,
+        chooser: SpellingChooser,
+        statement_pause: Nanos,
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
     ) -> None:
+        self.declarations = declarations
         self.dialect = dialect
         self.chooser = chooser
         self.statement_pause = statement_pause
@@ -206,7 +213,7 @@ class _BuiltInSqlClient(SqlClient):
     """A client of the built-in operations. It is its own executor, because it makes the choices."""
 
     def __init__(self, node: NodeId, sql: BuiltInSql, connect: SqlConnector) -> None:
-        super().__init__(node, self, connect)
+        super().__init__(node, self, connect, declarations=sql.declarations)
         self._sql = sql
         self._two_phase = sql.dialect.two_phase
         self._transaction_name = ""

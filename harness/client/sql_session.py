@@ -2,7 +2,8 @@
 
 COMMIT is sent as a separate statement, so any earlier error is a definite failure. An error during
 COMMIT is a definite failure only if the database documents it as a rollback, and is otherwise
-indeterminate. docs/reference/databases.md lists the errors.
+indeterminate. So is any error after a call of a procedure that may have committed.
+docs/reference/databases.md lists the errors.
 """
 
 from __future__ import annotations
@@ -18,6 +19,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.client.declarations import NO_DECLARATIONS, ErrorResponse, OutcomeDeclarations
+from weaklink.harness.client.outcome import (
+    DefiniteFailureError,
+    IndeterminateError,
+    complete_from_failure,
+)
 from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
@@ -37,6 +44,13 @@ EXTENSION_HINT = (
     "(`apt-get install postgresql`) and the extension's package, if it has one, and put "
     "/usr/lib/postgresql/VERSION/bin first on the PATH"
 )
+_FIRST_KEYWORD = re.compile(r"(?:\s|(?:--|#)[^\n]*|/\*.*?\*/)*(\w*)", re.DOTALL)
+
+
+def find_verb(statement: str) -> str:
+    """Return the first keyword after any comments, in lower case."""
+    match = _FIRST_KEYWORD.match(statement)
+    return match[1].lower() if match else ""
 
 
 class SqlStatementError(Exception):
@@ -45,12 +59,19 @@ class SqlStatementError(Exception):
     Attributes:
         code: An error tag if the server rejected the statement for a known reason, or else None.
         is_reply: Whether the server sent the error, as opposed to the connection failing.
+        server_code: The SQLSTATE of such an error, or in MySQL's protocol, its number.
+        may_have_committed: Whether the session may have committed without a COMMIT from its client.
     """
 
-    def __init__(self, error: Exception, code: str | None, *, is_reply: bool = False) -> None:
+    may_have_committed = False
+
+    def __init__(
+        self, error: Exception, code: str | None, *, is_reply: bool = False, server_code: str = ""
+    ) -> None:
         super().__init__(format_client_error(error))
         self.code = code
         self.is_reply = is_reply
+        self.server_code = server_code
 
 
 class SqlStringLiteral(str):
@@ -169,6 +190,7 @@ class SqlClient:
         connect: Opens a session, possibly with another node. It may raise SqlStatementError.
         replaces_stale_session: Whether to reconnect if BEGIN fails on an idle session. Otherwise
             the first operation after a restart of the server fails, however late it is.
+        declarations: What the plan says about the server's errors.
     """
 
     def __init__(
@@ -178,7 +200,9 @@ class SqlClient:
         connect: Callable[[], Awaitable[SqlSession]],
         *,
         replaces_stale_session: bool = False,
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
     ) -> None:
+        self._declarations = declarations
         self._replaces_stale_session = replaces_stale_session
         self._node = node
         self._executor = executor
@@ -205,15 +229,27 @@ class SqlClient:
             return fail(op, rejection.error, **rejection.op_fields)
         except SqlStatementError as error:
             await self._end_failed_transaction(error)
-            may_have_committed = self._is_committing and error.code not in COMMIT_REJECTIONS
-            if may_have_committed and not self._executor.is_read_only(op):
-                fallback = "commit-error" if error.is_reply else "connection-lost"
-                return info(op, [error.code or fallback, str(error)])
-            return fail(op, [error.code or "unavailable", str(error)])
+            return self._complete_from_error(op, error)
         except BaseException:
             await self.close()  # Otherwise the next statement would receive this response.
             raise
         return ok(op, result)
+
+    def _complete_from_error(self, op: Op, error: SqlStatementError) -> Op:
+        is_read_only = self._executor.is_read_only(op)
+        if error.is_reply:
+            response = ErrorResponse(str(error), code=error.server_code)
+            try:
+                self._declarations.raise_if_mismatch(op, response)
+                self._declarations.raise_if_declared(response)
+            except (DefiniteFailureError, IndeterminateError) as declared:
+                return complete_from_failure(op, declared, is_read_only=is_read_only)
+
+        is_in_doubt = self._is_committing and error.code not in COMMIT_REJECTIONS
+        if (is_in_doubt or error.may_have_committed) and not is_read_only:
+            fallback = "commit-error" if error.is_reply else "connection-lost"
+            return info(op, [error.code or fallback, str(error)])
+        return fail(op, [error.code or "unavailable", str(error)])
 
     async def _end_failed_transaction(self, error: SqlStatementError) -> None:
         """Roll back after a conflict, and close the connection after any other error.

@@ -11,12 +11,16 @@ from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.base.request_trace import trace_request, trace_response
+from weaklink.harness.client.declarations import NO_DECLARATIONS, OutcomeDeclarations
 from weaklink.harness.client.outcome import (
-    REJECTION_CODES,
+    MISMATCH_CODES,
+    NEEDS_TARGET,
+    DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
+from weaklink.harness.client.request_codes import ERROR_REPLY
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
@@ -28,6 +32,7 @@ from weaklink.harness.client.request_rendering import (
     pair_with_paths,
     render_text,
 )
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.client.stored_values import decode_stored_value
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -58,6 +63,11 @@ class TextRequest(Options):
     response: str
     not_found_on: OneOrMany[str] = ()
     fail_on: OneOrMany[str] = ()
+
+    @property
+    def response_lines(self) -> list[str]:
+        """The template of each line of a successful response."""
+        return LINE_BREAK.split(self.response.rstrip("\r\n"))
 
     def list_captures(self) -> list[str]:
         """Return the names of the placeholders in `response`."""
@@ -108,7 +118,12 @@ def check_text_requests(
 class TextClientFactory:
     """Creates clients for a line-based protocol from request templates."""
 
-    def __init__(self, requests: Mapping[str, TextRequest | list[TextRequest]]) -> None:
+    def __init__(
+        self,
+        requests: Mapping[str, TextRequest | list[TextRequest]],
+        declarations: OutcomeDeclarations = NO_DECLARATIONS,
+    ) -> None:
+        self.declarations = declarations
         self.supports = frozenset(requests)
         self.read_operations = self.supports & READ_OPERATIONS
         self.requests = {
@@ -143,30 +158,33 @@ class TextProtocolClient:
                 raise DefiniteFailureError("unavailable", format_client_error(error)) from error
         placeholders = op_placeholders(op)
         captured = dict(self._receipt) if op.f in SETTLE_OPERATIONS else {}
+        requests = self._factory.requests[op.f]
         fully_read = False
         try:
-            for request in self._factory.requests[op.f]:
+            for index, request in enumerate(requests):
                 data = request.render({**placeholders, **captured})
                 trace_request(data.decode().rstrip())
                 self._writer.write(data)
-                new_captures = await self._read_response(
-                    request, {**captured, "size": None, **placeholders}
-                )
-                if new_captures is None:
+                known = {**captured, "size": None, **placeholders}
+                line = await self._read_line()
+                if self._means_not_found(op, index, line, known):
+                    if op.f in NEEDS_TARGET:
+                        raise DeclaredFailureError(MISMATCH_CODES.get(op.f, "refused"))
+                    if op.f in TAKE_OPERATIONS and "value" in captured:  # The queue was not empty.
+                        raise IndeterminateError("unconfirmed", line)
                     fully_read = True
                     return ok(op, None, node=self._node.name)
-                captured |= new_captures
+                captured |= await self._read_rest(request, line, known)
             fully_read = True
-        except DefiniteFailureError as error:
+        except DefiniteFailureError:
             fully_read = True
-            raise (
-                DefiniteFailureError(REJECTION_CODES[op.f]) if op.f in REJECTION_CODES else error
-            ) from error
+            raise
         except (OSError, EOFError, IndeterminateError) as error:
             if op.f not in TAKE_OPERATIONS or "value" not in captured:
                 raise
-            details = ["connection-lost", format_client_error(error)]
-            return info(op, details, value=decode_stored_value(captured["value"].encode()))
+            is_reply = isinstance(error, IndeterminateError)
+            details = error.args if is_reply else ("connection-lost", format_client_error(error))
+            return info(op, list(details), value=decode_stored_value(captured["value"].encode()))
         finally:
             if not fully_read:  # Otherwise the next request would receive this response.
                 await self.close()
@@ -174,29 +192,51 @@ class TextProtocolClient:
             self._receipt = captured
         return ok(op, _result_value(op, captured), node=self._node.name)
 
-    async def _read_response(
-        self, request: TextRequest, placeholders: Mapping[str, Any]
-    ) -> dict[str, str] | None:
-        """Read a response, and match it against the request's templates.
+    def _means_not_found(
+        self, op: Op, index: int, line: str, placeholders: Mapping[str, Any]
+    ) -> bool:
+        """Classify the first line of the response to the request number `index` of `op`.
 
         Returns:
-            The captured placeholders, or None if the response matches `not_found_on`.
+            True if it matches `not_found_on`, and False if it starts a successful response.
 
         Raises:
-            DefiniteFailureError: If the response matches `fail_on`.
-            IndeterminateError: If it matches no template.
+            DefiniteFailureError: If the plan says that the operation had no effect.
+            IndeterminateError: After any other line.
         """
-        first, *rest = LINE_BREAK.split(request.response.rstrip("\r\n"))
-        line = await self._read_line()
+        requests = self._factory.requests[op.f]
+        request = requests[index]
+        response = ServiceResponse(line, is_text=True)
+        if index == len(requests) - 1:
+            self._factory.declarations.raise_if_mismatch(op, response)
+
+        first = request.response_lines[0]
         best = _choose_template(
             [first, *request.not_found_on, *request.fail_on], line, placeholders
         )
+        if best not in (first, None):
+            if best in request.not_found_on:
+                return True
+            raise DeclaredFailureError("busy" if op.f == "acquire" else "refused", line)
+        try:
+            self._factory.declarations.raise_if_declared(response)
+        except DefiniteFailureError:
+            if index and op.f not in READ_OPERATIONS:  # An earlier request may have written.
+                raise IndeterminateError(ERROR_REPLY, line) from None
+            raise
         if best is None:
             raise IndeterminateError("malformed-response", truncate_middle(line, 200))
-        if best != first:
-            if best in request.not_found_on:
-                return None
-            raise DefiniteFailureError("refused", line)
+        return False
+
+    async def _read_rest(
+        self, request: TextRequest, line: str, placeholders: Mapping[str, Any]
+    ) -> dict[str, str]:
+        """Read the successful response that starts with `line`, and return what it captures.
+
+        Raises:
+            IndeterminateError: If a line does not match its template.
+        """
+        first, *rest = request.response_lines
         captured = _match_line(first, line, placeholders) or {}
 
         for template in rest:

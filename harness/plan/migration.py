@@ -25,7 +25,7 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
-from weaklink.harness.plan.yaml_source import MAX_PLAN_LENGTH, PlanNode
+from weaklink.harness.plan.yaml_source import MAX_PLAN_LENGTH, PlanNode, build_tree
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE
 
 FORMAT_VERSION = 2
@@ -123,6 +123,7 @@ def _migrate_from_format_1(tree: PlanNode, run_dir: Path) -> None:
         if name == "lock" and _may_have_integer_tokens(run_dir):
             _add_defaults(tree, "workload", {"fencing": True})
 
+    _declare_former_outcomes(tree)
     nemesis = tree.child("nemesis")
     faults = {_get_name(fault, "fault") for _, fault in nemesis.children()} if nemesis else set()
     if TORN_WRITE.name in faults:
@@ -153,6 +154,59 @@ def _may_have_integer_tokens(run_dir: Path) -> bool:
                     if (event.get("type"), event.get("f")) == ("ok", "acquire"):
                         return type(event.get("value")) is int
     return True
+
+
+def add_former_outcomes(system_options: Mapping[str, Any]) -> Any:
+    """Return a system's options as they would be read from a plan in format 1."""
+    tree = build_tree(system_options)
+    _declare_former_outcomes(tree)
+    return tree.to_builtins()
+
+
+def _declare_former_outcomes(node: PlanNode) -> None:
+    """Declare in each client below `node` what format 1 assumed about its responses."""
+    for key, child in node.children():
+        if key != "client" or not isinstance(child.value, dict):
+            _declare_former_outcomes(child)
+            continue
+        declarations: dict[str, Any] = {}
+        if child.child("redis"):
+            scripts = [{"contains": "user_script"}, {"contains": "user_function"}]
+            declarations = {"fail_if": {"path": "code"}, "unknown_if": scripts}
+        elif child.child("http"):
+            declarations = {
+                "fail_if": {"status": "4xx"},
+                "unknown_if": {"status": 408},
+                "ok_on": [202, 207, 303],
+            }
+        if requests := child.child("http") or child.child("text"):
+            declarations |= _convert_former_mismatches(requests)
+        for name, value in declarations.items():
+            child.value.setdefault(name, build_tree(value))
+
+
+def _convert_former_mismatches(requests: PlanNode) -> dict[str, Any]:
+    """Keep `fail_on` and `fail_if` meaning an empty queue, or another value. Return new keys."""
+    conditions: list[Any] = []
+    for f, node in requests.children():
+        last = node.value[-1] if isinstance(node.value, list) and node.value else node
+        for key in ("fail_on", "fail_if"):
+            if not (declared := last.child(key)):
+                continue
+            if f == "cas":
+                value = declared.to_builtins()
+                conditions += map(_to_condition, value if isinstance(value, list) else [value])
+            elif f in ("dequeue", "receive") and not last.child("not_found_on"):
+                last.value.setdefault(key.replace("fail", "not_found"), last.value.pop(key))
+    return {"mismatch_if": conditions} if conditions else {}
+
+
+def _to_condition(declared: Any) -> Any:
+    """Convert a status, a text client's template or a condition to a condition."""
+    if isinstance(declared, str):
+        start, has_placeholder, _ = declared.partition("{")
+        return {"contains": start} if has_placeholder and start else {"equals": declared}
+    return {"status": declared} if isinstance(declared, int) else declared
 
 
 def _get_name(component: PlanNode, key: str) -> str:

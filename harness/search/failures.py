@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.plan.migration import omit_former_defaults
+from weaklink.harness.plan.migration import add_former_outcomes, omit_former_defaults
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -134,6 +134,7 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
         return False
 
     options = [effective_system(other).options for other in same_system]
+    options += [add_former_outcomes(other) for other in options]
     names = {*system.options, *(name for other in options for name in other)}
     if is_bundled(plan):
         for name in list_tuning_options(ResolvedPlan(plan)):

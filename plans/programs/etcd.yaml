@@ -13,7 +13,8 @@ system:
     http:
       read: {get: "/v2/keys/k{key}?quorum=true", value_path: node.value, not_found_on: 404}
       write: {put: "/v2/keys/k{key}?value={value}"}
-      cas: {put: "/v2/keys/k{key}?prevValue={old}&value={new}", fail_on: [404, 412]}
+      cas: {put: "/v2/keys/k{key}?prevValue={old}&value={new}"}
+    mismatch_if: {status: [404, 412]}
 driver: live
 workload: register
 nemesis:

@@ -25,6 +25,7 @@ from weaklink.harness.base.options import (
     ScalarType,
     convert_value,
 )
+from weaklink.harness.client.declarations import OutcomeDeclarations
 from weaklink.harness.client.redis import RedisCommands, check_command_forms
 from weaklink.harness.client.request_rendering import ClientOperation
 from weaklink.harness.client.sql_operations import SqlIsolation
@@ -154,7 +155,7 @@ class ZooKeeperServiceOptions(ZooKeeperServerOptions):
     tick: PositiveDuration = 2 * SECOND
 
 
-class RedisOperationOptions(Options):
+class RedisOperationOptions(OutcomeDeclarations):
     """The plan's own commands for the operations of a workload.
 
     Attributes:
@@ -165,6 +166,7 @@ class RedisOperationOptions(Options):
 
     def find_errors(self) -> Iterator[OptionError]:
         yield from check_command_forms(self.redis)
+        yield from self.check_conditions()
 
 
 class RedisOptions(DatabaseOptions):
@@ -304,7 +306,7 @@ class RabbitMQServiceOptions(RabbitMQOptions):
     tick: PositiveInt = 60
 
 
-class SqlOperationOptions(Options):
+class SqlOperationOptions(OutcomeDeclarations):
     """The plan's own statements for the operations of a workload.
 
     Attributes:
@@ -312,6 +314,9 @@ class SqlOperationOptions(Options):
     """
 
     sql: Annotated[dict[ClientOperation, str | Annotated[list[str], _NOT_EMPTY]], _NOT_EMPTY]
+
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from self.check_conditions()
 
 
 class SqlOptions(DatabaseOptions):

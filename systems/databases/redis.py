@@ -433,7 +433,9 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         """Create a client that finds the primary through the sentinels, unless it is pinned."""
         finder = None if pinned or not self.managers else self._make_finder(node, addresses)
         if self.options.client:
-            factory = RedisClientFactory(self.options.client.redis, password=self._password)
+            factory = RedisClientFactory(
+                self.options.client.redis, password=self._password, declarations=self.options.client
+            )
             client = PlanCommandsClient(factory, addresses[node], finder)
             return ClassifyingClient(client, factory.read_operations, self._written_strings)
         return RedisSentinelClient(

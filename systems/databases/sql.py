@@ -115,7 +115,8 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
 
         if self.options.client is None:
             return self._built_in.make_client(node, connect_in_turn)
-        client = PlanStatements(self.options.client.sql).make_client(node, connect_in_turn)
+        statements = PlanStatements(self.options.client.sql, self.options.client)
+        client = statements.make_client(node, connect_in_turn)
         return ClassifyingClient(client, READ_OPERATIONS, self._written_strings)
 
     def import_state(self, password: str) -> None:

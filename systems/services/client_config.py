@@ -7,7 +7,8 @@ from typing import Annotated
 
 from msgspec import Meta, field
 
-from weaklink.harness.base.options import OptionCode, OptionError, Options
+from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError
+from weaklink.harness.client.declarations import DECLARATION_KEYS, OutcomeDeclarations
 from weaklink.harness.client.http import HttpClientFactory, check_http_requests
 from weaklink.harness.client.kafka import KafkaClientFactory, KafkaClientOptions
 from weaklink.harness.client.outcome import ClassifyingClientFactory, ClientFactory
@@ -21,7 +22,7 @@ from weaklink.harness.client.request_rendering import (
     find_value_requests,
     pair_with_paths,
 )
-from weaklink.harness.client.requests import CommandArgv, HttpRequest, check_one_of
+from weaklink.harness.client.requests import CommandArgv, HttpRequest, StatusCode, check_one_of
 from weaklink.harness.client.sql import SqlClientFactory, SqlClientOptions, check_statements
 from weaklink.harness.client.text_protocol import (
     TextClientFactory,
@@ -36,7 +37,7 @@ HttpRequests = HttpRequest | Annotated[list[HttpRequest], _NOT_EMPTY]
 TextRequests = TextRequest | Annotated[list[TextRequest], _NOT_EMPTY]
 
 
-class ClientOptions(Options):
+class ClientOptions(OutcomeDeclarations):
     """How clients perform operations: `http`, `redis`, `text`, `sql`, `kafka` or `command`.
 
     Attributes:
@@ -50,6 +51,7 @@ class ClientOptions(Options):
             as another.
         operations: The operations that the `command` client supports.
         headers: Headers for all HTTP requests.
+        ok_on: Further statuses that confirm every HTTP request other than a `get`, such as 202.
         follow_redirects: With true, follow HTTP redirects and Redis MOVED replies. A string is also
             the path to the leader's name or address in a JSON error response.
     """
@@ -64,11 +66,19 @@ class ClientOptions(Options):
     command: CommandArgv | None = None
     operations: list[ClientOperation] = field(default_factory=list)
     headers: Mapping[str, str] = {}
+    ok_on: OneOrMany[StatusCode] = ()
     follow_redirects: bool | str = False
 
     def find_errors(self) -> Iterator[OptionError]:
         yield from check_one_of(self)
         yield from check_command_forms(self.redis or {})
+        yield from self.check_conditions(has_status=bool(self.http))
+        if self.ok_on and not self.http:
+            yield OptionError(("ok_on",), "applies only to `http`", OptionCode.CONFLICT)
+        for key in DECLARATION_KEYS:
+            if self.command and getattr(self, key):
+                message = "a `command` client reports each outcome itself, in `type`"
+                yield OptionError((key,), message, OptionCode.CONFLICT)
         if self.command and not self.operations:
             message = "required for a `command` client; for example, [read, write]"
             yield OptionError(("operations",), message, OptionCode.MISSING_KEY)
@@ -122,18 +132,27 @@ def make_client_factory(
     """
     if options.http:
         return ClassifyingClientFactory(
-            HttpClientFactory(options.http, options.headers, options.follow_redirects, resolve_node)
+            HttpClientFactory(
+                options.http,
+                options.headers,
+                options.follow_redirects,
+                resolve_node,
+                options,
+                options.ok_on,
+            )
         )
     if options.redis:
         return ClassifyingClientFactory(
-            RedisClientFactory(options.redis, bool(options.follow_redirects), resolve_node)
+            RedisClientFactory(
+                options.redis, bool(options.follow_redirects), resolve_node, declarations=options
+            )
         )
     if options.text:
-        return ClassifyingClientFactory(TextClientFactory(options.text))
+        return ClassifyingClientFactory(TextClientFactory(options.text, options))
     if options.sql:
-        return ClassifyingClientFactory(SqlClientFactory(options.sql, resolve_node))
+        return ClassifyingClientFactory(SqlClientFactory(options.sql, resolve_node, options))
     if options.kafka:
-        return ClassifyingClientFactory(KafkaClientFactory(options.kafka))
+        return ClassifyingClientFactory(KafkaClientFactory(options.kafka, options))
     return ClassifyingClientFactory(
         JsonlClientFactory(options.command or [], options.operations, packages)
     )

@@ -13,7 +13,7 @@ from weaklink.harness.client.response import NOT_FOUND_CODE
 from weaklink.harness.client.service_connection import ServiceConnection
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
-from weaklink.harness.history.op import FAIL, OK
+from weaklink.harness.history.op import OK
 
 _TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
 _PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")
@@ -32,7 +32,7 @@ async def send_setup_request(
         await connection.close()
     if outcome.type != OK and outcome.code != NOT_FOUND_CODE:
         parts = [outcome.code, outcome.detail] if outcome.detail else [outcome.code]
-        is_permanent = outcome.type == FAIL and _is_permanent(request.kind, *parts)
+        is_permanent = _is_permanent(request.kind, *parts)
         raise make_setup_error(": ".join(parts), is_permanent=is_permanent)
 
 

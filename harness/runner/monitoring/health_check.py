@@ -9,8 +9,10 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureError
+from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.client.served import is_outage_error
 from weaklink.harness.history.nemesis_pairing import find_package_name
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
+from weaklink.harness.history.op import FAIL, INVOKE, NEMESIS, OK, Op
 from weaklink.nemesis.catalog import find_fault_kind
 
 MIN_FAILED_OPS = 20  # Per kind of operation.
@@ -110,11 +112,17 @@ class OperationHealthCheck:
         if op.type == OK:
             if op.value is not None:
                 self._working_ops.add(op.f)
-        elif is_valid_rejection or op.error == "refused":  # A bare "refused" comes from `fail_on`.
+        elif is_valid_rejection or _is_declared_rejection(op):
             self._working_ops.add(op.f)
         elif not self._active_faults:
             self._error_counts.setdefault(op.f, Counter())[code] += 1
             self._sample_messages.setdefault((op.f, code), message)
+
+
+def _is_declared_rejection(op: Op) -> bool:
+    """Return whether an HTTP client has recorded a response that `fail_on` or `fail_if` matches."""
+    is_answer = str(op.code).startswith("status-4") and not is_outage_error(op)
+    return op.error == "refused" or (op.type == FAIL and is_answer and not is_read(op))
 
 
 def _describe_op_error(error: Any) -> tuple[str, str]:

@@ -21,7 +21,7 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     count_rows,
 )
 from weaklink.harness.base.secret_names import is_secret_field
-from weaklink.harness.client.outcome import DefiniteFailureError
+from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient
 from weaklink.harness.contracts.external_system import NodeAddress
 
@@ -123,7 +123,7 @@ class RedisReader:
     async def _execute(self, *command: object) -> Any:
         try:
             return (await self._client.execute(command))[1]
-        except DefiniteFailureError as error:
+        except (DefiniteFailureError, IndeterminateError) as error:
             message = str(error.args[1])
             if message.startswith("NOAUTH") and self._login:
                 await self._execute("AUTH", *self._login)

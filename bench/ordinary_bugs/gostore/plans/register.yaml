@@ -8,8 +8,9 @@ system:
     text:
       read: {send: "GET {key}", response: "VALUE {value}", not_found_on: NIL, fail_on: "FAIL {reason}"}
       write: {send: "SET {key} {value}", response: OK, fail_on: "FAIL {reason}"}
-      cas: {send: "CAS {key} {old} {new}", response: OK, fail_on: "FAIL mismatch"}
+      cas: {send: "CAS {key} {old} {new}", response: OK, fail_on: "FAIL {reason}"}
       delete: {send: "DEL {key}", response: OK, fail_on: "FAIL {reason}"}
+    mismatch_if: {equals: FAIL mismatch}
 workload: register
 driver: live
 nemesis: standard

@@ -123,6 +123,7 @@ def test_redirect_to_unknown_node_is_reported() -> None:
         ("n2", (200, "", None), "info"),
         ("", (307, "http://127.0.0.1:{n1}/3", None), "info"),
         ("", (409, "", None), "fail"),
+        ("", (429, "", None), "info"),
     ],
 )
 def test_redirected_write_fails_only_if_it_was_rejected_or_never_sent(
@@ -130,7 +131,7 @@ def test_redirected_write_fails_only_if_it_was_rejected_or_never_sent(
 ) -> None:
     redirect = (307, "http://127.0.0.1:{n2}/3", None)
     cluster = FakeHttpCluster({"n1 PUT /3": redirect, "n2 PUT /3": answer})
-    client = {"http": {"write": {"put": "/{key}"}}, "follow_redirects": True}
+    client = {"http": {"write": {"put": "/{key}", "fail_on": 409}}, "follow_redirects": True}
     assert cluster.run_op(client, WRITE, stopped_node).type == outcome
 
 
@@ -159,7 +160,7 @@ def test_request_can_use_value_captured_from_earlier_response() -> None:
     assert cluster.requests == ["n1 GET /3", 'n1 PUT /3?v=7 {"v3":5}']
     assert cluster.tokens == {"Bearer x"}
     conflicting = FakeHttpCluster({**existing, "n1 PUT /3?v=7": (409, "", None)})
-    assert conflicting.run_op(client, WRITE).error == "refused"
+    assert conflicting.run_op(client, WRITE).type == "fail"
 
 
 @pytest.mark.parametrize(
@@ -197,7 +198,8 @@ def test_partially_applied_operation_is_indeterminate(
     }
     responses |= {f"n1 {verb} /b": (200, "", None) for verb in ("GET", "DELETE")}
     cluster = FakeHttpCluster({**responses, "n1 PUT /3": (second, "", None)})
-    assert cluster.run_op({"http": {"write": [first, {"put": "/{key}"}]}}, WRITE).type == expected
+    client = {"http": {"write": [first, {"put": "/{key}"}]}, "fail_if": {"status": 404}}
+    assert cluster.run_op(client, WRITE).type == expected
 
 
 def test_request_can_be_pinned_to_one_node() -> None:

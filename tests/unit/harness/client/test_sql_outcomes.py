@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.client import mysql, postgres
+from weaklink.harness.client.declarations import OutcomeDeclarations
 from weaklink.harness.client.served import Outcome, classify_outcome, is_outage_error
+from weaklink.harness.client.sql import PlanStatements
 from weaklink.harness.client.sql_session import SqlStatementError
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
 from weaklink.systems.databases import galera
 from weaklink.systems.databases.database_options import MariaDbOptions, PostgresOptions
@@ -48,6 +53,7 @@ def run_op(op: Op, connection: FailingSqlConnection, spellings: tuple[str, ...] 
 
 
 WRITE = invoke("write", 1, key=1)
+MISMATCH = "precondition-failed"
 READ_ONLY_TXN = invoke("txn", [["r", 1, None], ["r", 2, None]])
 
 
@@ -131,6 +137,59 @@ def test_classifies_definite_galera_errors() -> None:
         mysql.definite_error_code(errors.OperationalError(1180, "Not connected to Primary")) is None
     )
     assert mysql.definite_error_code(errors.OperationalError(2013, "Lost connection")) is None
+
+
+def run_plan_statement(statement: str, connection: Any, **declarations: Any) -> Op:
+    async def connect() -> Any:
+        return connection
+
+    declared = convert_options(OutcomeDeclarations, declarations)
+    client = PlanStatements({"cas": statement}, declared).make_client("n1", connect)
+    return asyncio.run(client.invoke(invoke("cas", (1, 2), key=1)))
+
+
+class FailingMySqlDriver:
+    """Stands in for a connection of asyncmy and its cursor. One statement gets an error."""
+
+    description = None
+    rowcount = 1
+
+    def __init__(self, fail_at: str, error: Exception) -> None:
+        self._fail_at = fail_at
+        self._error = error
+
+    def cursor(self) -> Any:
+        return nullcontext(self)
+
+    async def execute(self, statement: str, parameters: Any) -> None:
+        if statement.startswith(self._fail_at):
+            raise self._error
+
+    def close(self) -> None:
+        return
+
+
+@pytest.mark.parametrize(
+    ("statement", "fail_at", "number", "declarations", "outcome"),
+    [
+        ("update t", "update", 2013, {}, (FAIL, "unavailable")),
+        ("call p()", "call", 2013, {}, (INFO, "connection-lost")),
+        ("call p()", "call", 1644, {}, (INFO, "constraint-violated")),
+        ("call p()", "call", 1644, {"mismatch_if": {"contains": "no"}}, (FAIL, MISMATCH)),
+        ("update t", "commit", 1180, {}, (INFO, "commit-error")),
+        ("update t", "commit", 1180, {"fail_if": {"path": "code"}}, (FAIL, "refused")),
+        ("update t", "commit", 2013, {"fail_if": {"path": "code"}}, (INFO, "connection-lost")),
+        ("update t", "commit", 1213, {}, (FAIL, "busy")),
+        ("update t", "commit", 1213, {"unknown_if": {"contains": "no"}}, (INFO, "error-reply")),
+    ],
+)
+def test_outcome_of_a_plans_statement(
+    statement: str, fail_at: str, number: int, declarations: Any, outcome: tuple[str, str]
+) -> None:
+    error = pytest.importorskip("asyncmy.errors").OperationalError(number, "no")
+    session = mysql.MySqlSession(NodeAddress("n1", "", {}), FailingMySqlDriver(fail_at, error))
+    completion = run_plan_statement(statement, session, **declarations)
+    assert (completion.type, completion.code) == outcome
 
 
 def test_percent_sign_in_setup_statement_is_escaped() -> None:

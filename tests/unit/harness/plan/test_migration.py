@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.programs import client_options
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.parser import read_plan
@@ -101,3 +102,31 @@ def test_old_failure_is_retried_if_the_plan_still_demands_as_much(
     failed = read_old_plan(tmp_path, f"workload: {saved}")
     base = read_plan(write_plan(tmp_path, f"workload: {current}", comment=""))
     assert is_covered_by(failed, [base]) == is_retried
+
+
+@pytest.mark.parametrize(
+    ("requests", "added"),
+    [
+        (
+            "http: {cas: {put: /, fail_on: 409}, dequeue: {post: /, fail_on: 404}}",
+            {"mismatch_if": [{"status": 409}], "fail_if": {"status": "4xx"}},
+        ),
+        (
+            "text: {cas: {send: x, response: OK, fail_on: [EXISTS, 'NO {why}']}}",
+            {"mismatch_if": [{"equals": "EXISTS"}, {"contains": "NO "}]},
+        ),
+        ("redis: {write: [SET]}", {"fail_if": {"path": "code"}}),
+    ],
+)
+def test_clients_declare_their_former_outcomes(requests: str, added: Any, tmp_path: Path) -> None:
+    path = tmp_path / "plan.yaml"
+    text = f"system: {{command: [x, '{{client}}'], client: {{{requests}}}}}\nworkload: register\n"
+    path.write_text(text)
+    current = read_plan(path)
+    path.write_text(text + FORMAT_1)
+    saved = read_plan(path)
+    client = saved.system.options["client"]
+    assert {key: client[key] for key in added} == added
+    assert "fail_on" not in client.get("http", {}).get("dequeue", {})
+    client_options(**client)
+    assert is_covered_by(saved, [current])

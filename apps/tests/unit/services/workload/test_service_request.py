@@ -171,7 +171,8 @@ def test_exit_status_is_a_rejection_only_if_declared() -> None:
         ("LPOP q", {}, b"$-1", "fail"),
         ("DECR n", {}, b":0", "ok"),
         ("SADD s v", {"fail_if": {"equals": 0}}, b":0", "fail"),
-        ("EVAL s 0", {}, b"-sold out", "fail"),
+        ("EVAL s 0", {}, b"-sold out", "info"),
+        ("EVAL s 0", {"fail_if": {"contains": "sold out"}}, b"-sold out", "fail"),
         ("EVAL s 0", {}, b"-WRONGTYPE script: abc, on @user_script:2.", "info"),
     ],
 )
@@ -466,7 +467,7 @@ def test_decimal_alternatives_and_doubled_braces_are_expanded() -> None:
         ({"get": "/", "capture": {"id": "id"}}, http(200, {}), ("ok", "capture-failed", True)),
         ({"redis": ["GET", "k"]}, b"$-1\r\n", ("ok", "no-rows", True)),
         ({"redis": ["SETNX", "k", 1]}, b":0\r\n", ("fail", "refused", True)),
-        ({"redis": ["INCR", "k"]}, b"-ERR item 7 is read only\r\n", ("fail", "error-reply", True)),
+        ({"redis": ["INCR", "k"]}, b"-ERR item 7 is read only\r\n", ("info", "error-reply", True)),
         ({"redis": ["INCR", "k"]}, b"-LOADING please wait\r\n", ("fail", "refused", False)),
         ({"run": ["false"]}, b"", ("info", "failed", False)),
     ],
