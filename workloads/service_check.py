@@ -126,6 +126,7 @@ class ServiceCheck:
         report.lease = sequence.lease
         self._baseline_counts: dict[str, int] = {}  # How many nodes served each operation.
         self._last_sent: Nanos = 0
+        self._bound_operations: set[str] = set()  # Those of the steps that stay with one client.
 
     def run_baseline(self) -> Script[None]:
         """Measure how many nodes serve each step, and how the others refuse it."""
@@ -222,15 +223,30 @@ class ServiceCheck:
                 break
             yield gen.sleep(RETRY_DELAY)
 
-        for operation, code in settled_at:
-            self._report.measured_refusals.setdefault(operation, []).append(code)
         recent = passed[-BASELINE_ROUNDS:] if passed[-1].refused else passed[-1:]
-        refusals = {refusal for result in recent for refusal in result.refused}
-        for operation, nodes in passed[-1].served.items():
-            count = max(1, sum(1 for node in nodes if (operation, node) not in refusals))
+        self._record_baseline(recent, settled_at)
+        return None
+
+    def _record_baseline(
+        self, rounds: Sequence[_Round], errors: Collection[tuple[str, str]]
+    ) -> None:
+        """Record how many nodes served each operation, and the lasting errors of the others."""
+        served = rounds[-1].served
+        refusals = {refusal for result in rounds for refusal in result.refused}
+        # A bound step goes only to the node that has served the step before it. While the leader
+        # keeps changing, any step may happen to meet only leaders.
+        is_changing = any(node in served.get(operation, ()) for operation, node in refusals)
+        unmeasured = sorted(served if is_changing else self._bound_operations)
+        for operation, code in errors:
+            for each in (operation, *unmeasured):
+                if not self._report.is_refusal(each, code):
+                    self._report.measured_refusals.setdefault(each, []).append(code)
+
+        for operation, nodes in served.items():
+            steady = [node for node in nodes if (operation, node) not in refusals]
+            count = 1 if is_changing else max(1, len(steady))
             earlier = self._baseline_counts.get(operation, count)
             self._baseline_counts[operation] = min(count, earlier)
-        return None
 
     def _track_errors(
         self, result: _Round, started: Nanos, settled_at: Mapping[tuple[str, str], Nanos]
@@ -374,6 +390,8 @@ class ServiceCheck:
         for thread, target in routes:
             call, lacks_effect = yield from self._await_effect(step, thread, target)
             operation = classify_operation(call.invoke)
+            if step.client is not None:
+                self._bound_operations.add(operation)
             if lacks_effect and call.is_ok:
                 failure = _make_failure(ServiceSymptom.NO_EFFECT, call, [target])
                 break
@@ -382,7 +400,7 @@ class ServiceCheck:
                 self._starting_nodes.discard(target)
                 return call
             is_excused = result.is_baseline or target in self.exempt_nodes
-            if not (is_excused or self._is_refusal(step, call)):
+            if not (is_excused or self._is_refusal(call)):
                 failure = _make_failure(ServiceSymptom.ERROR, call, [target])
                 break
             result.refused[operation, target] = call
@@ -417,7 +435,7 @@ class ServiceCheck:
             if call.is_ok and (step.shows_effect is None or step.shows_effect(call.result)):
                 self._record_setback(misses)
                 return call, False
-            if self._is_refusal(step, call) or not classify_outcome(call.last_op).is_served:
+            if self._is_refusal(call) or not classify_outcome(call.last_op).is_served:
                 return call, False
 
             misses.append(call.invoke.time)
@@ -430,17 +448,9 @@ class ServiceCheck:
                 return call, False
             yield gen.sleep(max(5 * MS, min(waited, SECOND // 2)))
 
-    def _is_refusal(self, step: ServiceStep, call: Call) -> bool:
-        """Return whether a step got a known refusal.
-
-        The baseline never sends a follower a step that must stay with one client, so any measured
-        code applies to it. No other node can take such a step over, and its round does not pass.
-        """
-        operations = [classify_operation(call.invoke)]
-        if step.client is not None:
-            operations += self._report.measured_refusals
-        code = identify_error(call.last_op)
-        return any(self._report.is_refusal(operation, code) for operation in operations)
+    def _is_refusal(self, call: Call) -> bool:
+        operation = classify_operation(call.invoke)
+        return self._report.is_refusal(operation, identify_error(call.last_op))
 
     def _record_setback(self, failed_at: Sequence[Nanos]) -> None:
         if len(failed_at) >= MIN_FAILURES and failed_at[-1] > failed_at[0] + SECOND:

@@ -163,10 +163,7 @@ class ServiceReport(Struct, omit_defaults=True):
         """Return whether an error code is a known refusal of a kind of operation."""
         if code == NOT_LEADER or code in self.declared_refusals:
             return True
-        # The baseline sends a `cas` only to the node that has served the write before it.
-        measured_for = "write" if operation == "cas" else operation
-        refusals = self.measured_refusals
-        return code in refusals.get(operation, refusals.get(measured_for, ()))
+        return code in self.measured_refusals.get(operation, ())
 
     def find_node(self, invocation: Op) -> NodeId:
         """Return the node that a request names, or else that of its client, or else ""."""

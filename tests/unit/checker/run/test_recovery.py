@@ -426,6 +426,11 @@ def test_rejections_lengthen_the_reported_recovery() -> None:
     assert run.evidence.recovery_ns == pytest.approx(3 * SECOND, abs=400 * MS)
 
 
+def test_followers_refusal_of_a_cas_is_known() -> None:
+    _, history = run_script(refuse_at_followers, workload="cas-register")
+    assert get_ledger(history).report.is_refusal("cas", "status-503")
+
+
 @pytest.mark.parametrize("term_ms", [130, 310, 470, 1010, 3000])
 def test_successive_leaders_do_not_count_as_several_servers(term_ms: int) -> None:
     def script(request: StoreRequest) -> Any:
