@@ -7,7 +7,7 @@ file or global randomness.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
 from msgspec import Struct
@@ -268,6 +268,12 @@ def format_log_event(event: str, data: Mapping[str, Any]) -> str:
     'role role=leader epoch=2'
     """
     return event + "".join(f" {key}={value}" for key, value in data.items())
+
+
+def dump_for_comparison(node: NodeStateMachine) -> NodeState | None:
+    """Return a node's `dump`, or its quicker `dump_without_log` if it has one."""
+    dump: Callable[[], NodeState | None] = getattr(node, "dump_without_log", node.dump)
+    return dump()
 
 
 def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]:

@@ -133,18 +133,14 @@ def describe_faults_near_violation(
     moments = _list_failure_moments(anomaly, calls, time)
     nearest = select_nearest_faults(list_faults_until(history, time), moments)
     text = "the anomaly is observed" if anomaly else "the violation begins"
-    if episode := describe_episode_at(history, time):
+    if episode := describe_episode_at(history, time, calls.values()):
         text += f" {sanitize_line(episode)}"
     if not nearest:
         text += ", before any fault"
-    elif idle_time := _measure_time_without_faults(all_faults, time):
+    elif not episode and (idle_time := _measure_time_without_faults(all_faults, time)):
         text += f", {format_time(idle_time)} after the last fault ended"
-    if anomaly and is_in_service_check(history, time):
-        text += (
-            ", in a service check"
-            if episode
-            else ", in the service check that follows the workload"
-        )
+    if anomaly and not episode and is_in_service_check(history, time):
+        text += ", in the service check that follows the workload"
     return _format_timeline(nearest, len(all_faults), time, text)
 
 

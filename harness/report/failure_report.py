@@ -239,6 +239,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     failure_time = find_failure_time(anomaly, calls, findings, excerpts)
     if failure_time is None:
         failure_time = history.end_time
+    episode = describe_episode_at(history, failure_time, calls.values())
     is_violation = bool(failures) and failures[check].verdict == Verdict.INVALID
 
     faults = find_fault_intervals(history)
@@ -294,7 +295,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
         driver=run.system.driver,
         attribution=attribution,
         cause=cause,
-        episode=sanitize_line(describe_episode_at(history, failure_time)) if is_violation else "",
+        episode=sanitize_line(episode) if is_violation else "",
         reproduce=run.command or shlex.join(["weaklink", "replay", str(run.directory)]),
         plan=plan_text,
         plot=plot_path.with_suffix(".png").relative_to(run.directory).as_posix()

@@ -2,35 +2,29 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Callable, Collection, Hashable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
-from msgspec import Struct, convert
+from msgspec import Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import classify_outcome, is_local
 from weaklink.harness.contracts.service_check import (
-    MIN_FAILURES,
     MIN_RECOVERY_TIME,
     SERVICE_TIMEOUT,
-    ServiceReport,
+    START_TIMEOUT,
 )
 from weaklink.harness.contracts.system import System
 from weaklink.harness.generator.script import Script, ScriptRunner
 from weaklink.harness.generator.threads import PackageThread
-from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.nemesis.actions import FaultReport
-from weaklink.nemesis.catalog import get_fault_type
+from weaklink.nemesis.catalog import NodeEffect, get_fault_type
+from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.visits import EpisodeVisit, has_own_targets
 from weaklink.nemesis.faults.fault_report import NOTHING_TO_HEAL
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
 from weaklink.nemesis.schedule.package import EpisodePart, NemesisPackage
-from weaklink.nemesis.targets import OTHERS, NodeSetTarget, Target, name_nodes
+from weaklink.nemesis.targets import OTHERS, RELATIVE_TARGETS, NodeSetTarget, Target, name_nodes
 
 POLL_INTERVAL = 50 * MS
 # For how long the system serves the workload before the first visit, before each later one, and
@@ -40,66 +34,13 @@ WARM_UP = 300 * MS
 COOL_DOWN = 300 * MS
 # How long the workload waits to be served after the healing. The service check then takes over.
 COOL_DOWN_TIMEOUT = 2 * SECOND
+BRIEF_SERVICE = 100 * MS  # The same between two steps of an episode.
 MAX_HEAL_ATTEMPTS = 5
-RECENT_UPDATES = 100  # A key that is not among this many updates is no longer in use.
 
-
-class ServiceObserver:
-    """Follows a run's events, to tell whether the system has served since a certain moment.
-
-    Only updates count, because a node may answer reads alone. A rejection counts as well, such as
-    that of a lock which is held. This sets the pace of an episode, and never gives a verdict.
-
-    Attributes:
-        has_served: Whether an update has been sent and served since the last `watch`.
-        has_requests: Whether any request has been sent since then.
-        fault_reports: The latest report of each package.
-    """
-
-    def __init__(self, report: ServiceReport) -> None:
-        self.has_served = False
-        self.has_requests = False
-        self.fault_reports: dict[str, FaultReport] = {}
-        self._report = report
-        self._ignored_nodes: Collection[NodeId] = ()
-        self._pending: dict[ProcessId, Op] = {}
-        self._sends_updates = False
-        self._recent_keys: deque[Hashable] = deque(maxlen=RECENT_UPDATES)
-        self._served_keys: set[Hashable] = set()
-
-    def watch(self, ignored_nodes: Collection[NodeId] = ()) -> None:
-        """Start over, and from now on disregard what `ignored_nodes` serve."""
-        self.has_served = False
-        self.has_requests = False
-        self._ignored_nodes = ignored_nodes
-        self._pending.clear()
-        self._recent_keys.clear()
-        self._served_keys.clear()
-
-    def has_stalled_key(self) -> bool:
-        """Return whether clients keep updating a key that has not been served since `watch`."""
-        counts = Counter(key for key in self._recent_keys if key not in self._served_keys)
-        return max(counts.values(), default=0) >= MIN_FAILURES
-
-    def record(self, event: Op) -> None:
-        """Process the next event of the history."""
-        if event.process == NEMESIS and is_fault_report(event):
-            self.fault_reports[find_package_name(event)] = convert(event.value, FaultReport)
-        elif not event.is_client or is_local(event):
-            return
-        elif event.type == INVOKE:
-            self.has_requests = True
-            self._sends_updates |= not is_read(event)
-            self._pending[event.process] = event
-            if not is_read(event) and self._report.find_node(event) not in self._ignored_nodes:
-                self._recent_keys.append(event.key)
-        elif invocation := self._pending.pop(event.process, None):
-            node = event.node or self._report.find_node(invocation)
-            is_evidence = not (self._sends_updates and is_read(invocation))
-            is_served = classify_outcome(event).is_served
-            if is_evidence and is_served and node not in self._ignored_nodes:
-                self.has_served = True
-                self._served_keys.add(invocation.key)
+IdleClients = Mapping[NodeId, slice]  # Which of the clients of each node must not send requests.
+_HALF = slice(1, None, 2)
+_ALL_BUT_ONE = slice(1, None)
+_ALL = slice(None)
 
 
 class VisitResult(Struct):
@@ -111,6 +52,14 @@ class VisitResult(Struct):
     healed_at: Nanos = 0
 
 
+class _ActiveFault(Struct, frozen=True):
+    """A fault that is not healed yet. The other nodes must do without its `nodes_out`."""
+
+    package: NemesisPackage
+    nodes_out: frozenset[NodeId] = frozenset()
+    stops_nodes: bool = False
+
+
 class EpisodePacer:
     """Generates the nemesis operations of a plan's visits, while the clients run the workload.
 
@@ -120,7 +69,7 @@ class EpisodePacer:
         packages: Its faults.
         observer: Receives the events of the workload and the faults.
         is_over: Returns whether the run must end as soon as it can.
-        reserve_clients: Keeps some clients of the given nodes idle, until its next call.
+        reserve_clients: Keeps some clients idle, until its next call.
     """
 
     def __init__(
@@ -130,7 +79,7 @@ class EpisodePacer:
         packages: Sequence[NemesisPackage],
         observer: ServiceObserver,
         is_over: Callable[[], bool],
-        reserve_clients: Callable[[Collection[NodeId]], None],
+        reserve_clients: Callable[[IdleClients], None],
     ) -> None:
         self._plan = plan
         self._system = system
@@ -141,8 +90,9 @@ class EpisodePacer:
         self._runner = ScriptRunner()
         self._warm_up = FIRST_WARM_UP
         self._service_timeout = max(SERVICE_TIMEOUT, plan.recovery_time or 0)
-        self._failover_timeout = self._service_timeout
+        self._has_missed_failover = False  # The run can then no longer pass, so it waits less.
         self._awaits_all_keys = True
+        self._active: list[_ActiveFault] = []
 
     def perform(self, visit: EpisodeVisit, result: VisitResult) -> gen.Generator:
         """Return the operations of a visit, which record in `result` what happens."""
@@ -153,104 +103,155 @@ class EpisodePacer:
         yield gen.sleep(self._warm_up)
         self._warm_up = WARM_UP
 
-        active = []
-        nodes_out: set[NodeId] = set()
         for index in visit.entries:
-            fault = self._plan.nemesis[index]
-            package = self._packages[index]
-            part = package.episode_part
-            assert part is not None
-            is_first = index == visit.entries[0]
-            target = visit.target if is_first else self._choose_target(fault, part, result.nodes)
-            if fault.options.get("targets") == OTHERS and not target.names:
-                continue  # The first fault hit a node that has no peers.
-            steps = part.injections.begin(target, part.duration)
-            yield PackageThread(gen.to_generator(steps), package.name)
-            if part.injections.has_own_cycle:
-                continue
-            report = self._observer.fault_reports[package.name]
-            active.append(package)
-            if report.state != "installed":
-                result.skipped_faults.append(package.name)
+            yield from self._inject(visit, index, result)
+            if result.skipped_faults:
                 break
-            if is_first:
-                result.nodes = report.targets
-            if _takes_nodes_out(fault, target):
-                nodes_out.update(report.targets)
-                yield from self._await_failover(nodes_out, result)
-            yield from self._hold(part.duration, nodes_out)
-            if result.failover is FailoverOutcome.SERVED:
-                yield from self._hold_for_other_keys(part.duration, nodes_out)
-
-        # A preparation ends before the nodes return, so that it does not shape their recovery.
-        for package in active:
-            yield from self._heal(package)
-        result.healed_at = self._runner.now
+        self._reserve_clients({})
+        yield from self._heal_all(result)
         yield from self._await_service(COOL_DOWN_TIMEOUT)
         yield gen.sleep(COOL_DOWN)
+
+    def _inject(self, visit: EpisodeVisit, index: int, result: VisitResult) -> Script[None]:
+        """Start the fault at `index` of the plan's `nemesis`, and wait until the next is due."""
+        fault = self._plan.nemesis[index]
+        package = self._packages[index]
+        part = package.episode_part
+        assert part is not None
+        is_first = index == visit.entries[0]
+        target = visit.target if is_first else self._choose_target(fault, part, result.nodes)
+        if fault.options.get("targets") in RELATIVE_TARGETS and not target.names:
+            return  # The cluster has no such nodes.
+        stops_nodes = get_fault_type(fault.name, fault.options).node_effect is NodeEffect.DOWN
+        if stops_nodes and not has_own_targets(fault) and self._stopped_nodes & set(result.nodes):
+            yield from self._recover_briefly(result)
+
+        yield PackageThread(
+            gen.to_generator(part.injections.begin(target, part.duration)), package.name
+        )
+        if part.injections.has_own_cycle:
+            return
+        report = self._observer.fault_reports[package.name]
+        if report.state != "installed":
+            self._active.append(_ActiveFault(package))
+            result.skipped_faults.append(package.name)
+            return
+        nodes_out = frozenset(report.targets if _takes_nodes_out(fault, target) else ())
+        self._active.append(_ActiveFault(package, nodes_out, stops_nodes))
+        if is_first:
+            result.nodes = report.targets
+        if not part.duration:
+            return
+
+        if nodes_out and index != visit.entries[-1] and part.duration < BRIEF_SERVICE:
+            # More than a few updates would bury the state that the next fault is meant to find.
+            serving = set(self._system.nodes) - self._nodes_out
+            self._reserve_clients(dict.fromkeys(serving, _ALL_BUT_ONE))
+            yield from self._await_failover(result, self._service_timeout)
+            self._reserve_clients(dict.fromkeys(serving, _ALL))
+            yield gen.sleep(part.duration)
+            return
+        if nodes_out:
+            # The requests that matter most reach those nodes just after the failover. By then, all
+            # of their clients would be waiting for answers, or would have reconnected or left.
+            self._reserve_clients(dict.fromkeys(self._nodes_out, _HALF))
+            yield from self._await_failover(result, self._service_timeout)
+        self._reserve_clients({})
+        yield from self._hold(part.duration)
+        if result.failover is FailoverOutcome.SERVED:
+            yield from self._hold_for_other_keys(part.duration)
+
+    @property
+    def _nodes_out(self) -> set[NodeId]:
+        return {node for fault in self._active for node in fault.nodes_out}
+
+    @property
+    def _stopped_nodes(self) -> set[NodeId]:
+        return {node for fault in self._active if fault.stops_nodes for node in fault.nodes_out}
 
     def _choose_target(
         self, fault: ComponentSpec, part: EpisodePart, first_nodes: Sequence[NodeId]
     ) -> Target:
         """Return the target of a later fault, given the nodes that the first one hit."""
-        if fault.options.get("targets") == OTHERS:
+        if (word := fault.options.get("targets")) in RELATIVE_TARGETS:
             system = self._system
             groups = (*system.services.values(), system.nodes, system.managers)
             peers = next((group for group in groups if set(group) & set(first_nodes)), system.nodes)
-            return NodeSetTarget(name_nodes(node for node in peers if node not in first_nodes))
+            others = [node for node in peers if node not in (*first_nodes, *self._stopped_nodes)]
+            minority = (len(peers) - 1) // 2
+            return NodeSetTarget(name_nodes(others if word == OTHERS else others[:minority]))
         if has_own_targets(fault) or not first_nodes:
             return part.injections.draw_target()
         return NodeSetTarget(name_nodes(first_nodes))
 
-    def _await_failover(self, nodes_out: set[NodeId], result: VisitResult) -> Script[None]:
+    def _await_failover(self, result: VisitResult, timeout: Nanos) -> Script[None]:
         """Wait until the other nodes serve updates, or until it is clear that they will not."""
-        if nodes_out.issuperset(self._system.nodes):
+        if self._nodes_out.issuperset(self._system.nodes):
             return
-        is_expected = self._expects_failover(nodes_out)
-        timeout = self._failover_timeout if is_expected else MIN_RECOVERY_TIME
-        # The requests that matter most reach those nodes just after the failover. By then, all of
-        # their clients would be waiting for answers, or would have reconnected or left.
-        self._reserve_clients(nodes_out)
-        has_served = yield from self._await_service(timeout, nodes_out)
-        self._reserve_clients(())
+        is_expected = self._expects_failover()
+        if self._has_missed_failover or not is_expected:
+            timeout = MIN_RECOVERY_TIME
+        has_served = yield from self._await_service(timeout)
         if self._is_over() or result.failover is FailoverOutcome.UNSERVED:
             return
         if has_served:
             result.failover = FailoverOutcome.SERVED
         elif is_expected:
             result.failover = FailoverOutcome.UNSERVED
-            self._failover_timeout = MIN_RECOVERY_TIME  # The run can no longer pass.
+            self._has_missed_failover = True
 
-    def _expects_failover(self, nodes_out: set[NodeId]) -> bool:
+    def _expects_failover(self) -> bool:
         system = self._system
         if (
             not system.capabilities.fails_over
             or self._plan.thresholds.min_ok_ops_during_faults == 0
         ):
             return False
+        nodes_out = self._nodes_out
         groups = system.services.values() or [system.nodes]
         return all(2 * len(nodes_out.intersection(group)) < len(group) for group in groups)
 
-    def _hold_for_other_keys(self, duration: Nanos, nodes_out: set[NodeId]) -> Script[None]:
+    def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""
         observer = self._observer
         if not (self._awaits_all_keys and observer.has_stalled_key()):
             return
-        if not self._expects_failover(nodes_out):
+        if not self._expects_failover():
             return
-        self._reserve_clients(nodes_out)
+        self._reserve_clients(dict.fromkeys(self._nodes_out, _HALF))
         # If they are never served, they have no failover, and later visits need not wait for one.
         self._awaits_all_keys = yield from self._await(
-            lambda: not observer.has_stalled_key(), self._failover_timeout
+            lambda: not observer.has_stalled_key(), self._service_timeout
         )
-        self._reserve_clients(())
-        yield from self._hold(duration, nodes_out)
+        self._reserve_clients({})
+        yield from self._hold(duration)
 
-    def _hold(self, duration: Nanos, nodes_out: set[NodeId]) -> Script[None]:
+    def _hold(self, duration: Nanos) -> Script[None]:
         """Wait for `duration`, and for longer if no client has sent a request by then."""
-        self._observer.watch(nodes_out)
+        self._observer.watch(self._nodes_out)
         yield gen.sleep(duration)
         yield from self._await(lambda: self._observer.has_requests, MIN_RECOVERY_TIME)
+
+    def _recover_briefly(self, result: VisitResult) -> Script[None]:
+        """Heal the faults so far, and let the system serve a few updates."""
+        self._reserve_clients(dict.fromkeys(self._system.nodes, _ALL_BUT_ONE))
+        yield from self._heal_all(result)
+        yield from self._await_service(self._service_timeout)
+        self._reserve_clients(dict.fromkeys(self._system.nodes, _ALL))
+
+    def _heal_all(self, result: VisitResult) -> Script[None]:
+        """End the faults that leave nodes running, and then restart nodes in reverse order."""
+        # A preparation ends before the nodes return, so that it does not shape their recovery.
+        running = [fault for fault in self._active if not fault.stops_nodes]
+        stopped = [fault for fault in self._active if fault.stops_nodes]
+        for fault in (*running, *reversed(stopped)):
+            yield from self._heal(fault.package)
+            self._active.remove(fault)
+            if fault.stops_nodes and self._active and self._expects_failover():
+                # Those that have returned must serve before the rest can repair their state.
+                yield from self._await_failover(result, max(START_TIMEOUT, self._service_timeout))
+                yield gen.sleep(BRIEF_SERVICE)
+        result.healed_at = self._runner.now
 
     def _heal(self, package: NemesisPackage) -> Script[None]:
         """End a fault, and try again if that fails, as when a member cannot be added yet."""
@@ -261,8 +262,8 @@ class EpisodePacer:
                 return
             yield gen.sleep(SECOND)
 
-    def _await_service(self, timeout: Nanos, nodes_out: Collection[NodeId] = ()) -> Script[bool]:
-        self._observer.watch(nodes_out)
+    def _await_service(self, timeout: Nanos) -> Script[bool]:
+        self._observer.watch(self._nodes_out)
         return (yield from self._await(lambda: self._observer.has_served, timeout))
 
     def _await(self, condition: Callable[[], bool], timeout: Nanos) -> Script[bool]:

@@ -1,43 +1,24 @@
-"""The standard test: the episodes that `nemesis: standard` stands for, on a given system."""
+"""The standard test: the episodes that `nemesis: standard` stands for."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
-from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
-from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
-from weaklink.nemesis.episodes.visits import (
-    group_episodes,
-    list_default_targets,
-    list_tested_services,
-)
-from weaklink.nemesis.targets import ONE_OF, OTHERS, TOGETHER, TargetName
+from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.nemesis.episodes.visits import list_default_targets, list_tested_services
+from weaklink.nemesis.targets import ONE_OF, OTHERS, SOME_OTHERS, TOGETHER, TargetName
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
-from weaklink.nemesis.validation.declarations import list_default_faults
 
 POWER_FAILURE = "power-failure"  # To exclude this episode is to exclude all that cut the power.
 DEFAULT_CLIENT_TIMEOUT = SECOND
 DEFAULT_CLOCK_STEP = 30 * SECOND  # It outlasts the leases of most systems.
-# The standard test has these even for a system that declares no faults. The first is preparation.
-_STORAGE_FAULTS = ("slow-disk", "lose-unsynced", "torn-write")
-_NO_STORAGE = (
-    "Maelstrom's nodes need not store anything. If yours do, add "
-    "`fuzz: {tolerated_faults: [kill]}`."
-)
-
-# Returns why a fault cannot be injected, or "".
-FaultObstacle = Callable[[ComponentSpec], str]
 
 
 class StandardEpisode(Struct, frozen=True):
@@ -46,14 +27,14 @@ class StandardEpisode(Struct, frozen=True):
     Attributes:
         name: Its name in plans and reports.
         faults: Its faults, without which it is left out.
-        preparation: A fault that precedes them, if it can be injected, to widen a race.
+        preparations: Faults that precede them, if they can be injected, to widen a race.
         min_nodes: The fewest nodes on which it makes sense.
         min_replicas: The same for the nodes of the first service.
     """
 
     name: str
     faults: tuple[ComponentSpec, ...]
-    preparation: ComponentSpec | None = None
+    preparations: tuple[ComponentSpec, ...] = ()
     min_nodes: int = 1
     min_replicas: int = 1
 
@@ -62,19 +43,19 @@ def _fault(name: str, duration: str = "", **options: Any) -> ComponentSpec:
     return ComponentSpec(name, {**options, "duration": duration} if duration else options)
 
 
-def _count_nodes(system: System) -> int:
+def count_nodes(system: System) -> int:
     """Return how many nodes are under test, in all services."""
     services = list_tested_services(system)
     return sum(len(system.services[name]) for name in services) or len(system.nodes)
 
 
-def _list_replicas(system: System) -> Sequence[NodeId]:
+def list_replicas(system: System) -> Sequence[NodeId]:
     """Return the nodes of the first service, which gets the episodes that have one visit."""
     services = list_tested_services(system)
     return system.services[services[0]] if services else system.nodes
 
 
-def _select_all_nodes(system: System) -> str | dict[str, list[str]]:
+def select_all_nodes(system: System) -> str | dict[str, list[str]]:
     """Return the target for all nodes under test. `all` means only the clients' service."""
     services = list_tested_services(system)
     return {TOGETHER: services} if services else "all"
@@ -87,14 +68,15 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
         timeout = system.client_settings.timeout
     # A node that forwards a request gives up a little before its client does.
     lag = {"delay": _format(0.9 * timeout), "clients": False}
-    all_nodes = _select_all_nodes(system)
+    all_nodes = select_all_nodes(system)
 
     # An old leader runs beside a new one, and its clients stay with it.
     yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
     # It returns while its clients still wait for updates that the others have replaced, and while
-    # it is close enough to catch up without a snapshot.
+    # it is close enough to catch up without a snapshot. The latency leaves requests at every stage.
     brief_partition = _fault("partition", "50ms")
-    yield StandardEpisode("isolate-briefly", (brief_partition,), min_nodes=2)
+    latency = _fault("slow", "300ms", delay="40ms", clients=False)
+    yield StandardEpisode("isolate-briefly", (brief_partition,), (latency,), min_nodes=2)
     # It wakes up with requests waiting, just after it was replaced.
     yield StandardEpisode("pause", (_fault("pause", "500ms"),))
     # Replies come too late, so that requests are repeated although they took effect.
@@ -102,22 +84,25 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     yield StandardEpisode("slow-replica", (slow_inbound,), min_nodes=2)
     # It dies with updates that no other node has.
     slow_outbound = _fault("slow", "500ms", direction="outbound", **lag)
-    yield StandardEpisode(
-        "crash", (_fault("kill", "200ms"),), slow_outbound if _count_nodes(system) > 1 else None
-    )
+    preparations = (slow_outbound,) if count_nodes(system) > 1 else ()
+    yield StandardEpisode("crash", (_fault("kill", "200ms"),), preparations)
     # It recovers from a damaged log, and has much to catch up on.
     slow_disk = _fault("slow-disk", "700ms", delay="300ms")
-    yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), slow_disk)
-    # It is behind, perhaps with a longer log, and is the only candidate when the others return.
-    kill_others = _fault("kill", "200ms", targets=OTHERS)
-    yield StandardEpisode("stale-candidate", (brief_partition, kill_others), min_nodes=2)
-    # No node has more than what it has synced.
-    slow_disks = _fault("slow-disk", "700ms", delay="100ms", targets=all_nodes)
-    power_failure = _fault("lose-unsynced", "200ms", targets=all_nodes)
-    yield StandardEpisode(POWER_FAILURE, (power_failure,), slow_disks)
-    # No node can repair another's log. The next episode makes each read its repaired log again.
-    torn_writes = _fault("torn-write", "200ms", targets=all_nodes)
-    yield StandardEpisode("torn-write-all", (torn_writes,), slow_disks, min_nodes=2)
+    yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), (slow_disk,))
+    # It is behind, perhaps with a longer log, and is part of the first majority to return.
+    kills = (_fault("kill", "0s", targets=SOME_OTHERS), _fault("kill", "100ms", targets=OTHERS))
+    yield StandardEpisode("stale-candidate", (_fault("partition", "1ms"), *kills), min_nodes=2)
+    # No node has more than what it has synced. The one that has the most returns last.
+    slow_disks = (
+        _fault("slow-disk", "200ms", delay="50ms"),
+        _fault("slow-disk", "500ms", delay="300ms", targets=OTHERS),
+    )
+    power_cuts = (_fault("lose-unsynced", "0s"), _fault("lose-unsynced", "100ms", targets=OTHERS))
+    yield StandardEpisode(POWER_FAILURE, power_cuts, slow_disks)
+    # No node can repair another's log, and each reads its own again before a snapshot replaces it.
+    all_slow = _fault("slow-disk", "1s", delay="300ms", targets=all_nodes)
+    crashes = (_fault("torn-write", "100ms", targets=all_nodes), _fault("kill", "100ms"))
+    yield StandardEpisode("torn-write-all", crashes, (all_slow,))
     # No node has more than what it has handed to the operating system.
     yield StandardEpisode("crash-all", (_fault("kill", "200ms", targets=all_nodes),), min_nodes=2)
     restart = _fault("restart", targets=all_nodes, node_interval="500ms")
@@ -151,7 +136,7 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     # A lease that is measured on the wall clock outlasts the failover.
     step = _format(limits.get("bump-clock", NO_LIMIT).max_clock_step or DEFAULT_CLOCK_STEP)
     step_back = _fault("bump-clock", "100ms", delta=f"-{step}", **first)
-    isolation = (_fault("partition", "1s"),) if _count_nodes(system) > 1 else ()
+    isolation = (_fault("partition", "1s"),) if count_nodes(system) > 1 else ()
     yield StandardEpisode("clock-back", (step_back, *isolation))
     step = _format(limits.get("strobe-clock", NO_LIMIT).max_clock_step or 200 * MS)
     yield single("clock-strobe", _fault("strobe-clock", delta=step, **first))
@@ -186,7 +171,7 @@ def _select_partial_cuts(system: System, targets: Sequence[TargetName]) -> dict[
     """
     if list(map(str, targets[:2])) == ["leader", "follower"]:
         return {"links": [["leader", "follower"]]}
-    replicas = _list_replicas(system)
+    replicas = list_replicas(system)
     inner = list(replicas[1:-1])
     cuts = [{end: inner} | {node: [end] for node in inner} for end in (replicas[0], replicas[-1])]
     return {"targets": {ONE_OF: cuts}}
@@ -204,100 +189,3 @@ def _format(duration: float) -> str:
 def list_standard_episodes(system: System) -> list[StandardEpisode]:
     """Return all episodes in order, including those that the system does not tolerate."""
     return [*_list_core_episodes(system), *_list_further_episodes(system)]
-
-
-def expand_standard_test(
-    plan: Plan,
-    system: System,
-    explain_unsupported: FaultObstacle,
-    explain_unavailable: FaultObstacle,
-) -> Plan:
-    """Return a plan that lists episodes in place of `standard`, and says which ones it lacks.
-
-    Args:
-        plan: A plan whose `nemesis` has `standard`.
-        system: Its system.
-        explain_unsupported: Says why the system or the driver rules a fault out.
-        explain_unavailable: Says why this machine cannot inject a fault.
-    """
-    expected = _list_expected_faults(system)
-    faults = []
-    excluded = dict(plan.excluded_episodes)
-    unavailable = {}
-
-    def explain_excluded(fault: ComponentSpec) -> str:
-        return _explain_untolerated(fault, plan, system) or explain_unsupported(fault)
-
-    for episode in list_standard_episodes(system):
-        names = {get_fault_type(fault.name, fault.options).name for fault in episode.faults}
-        if episode.name in excluded or _count_nodes(system) < episode.min_nodes:
-            continue
-        if not names <= expected or len(_list_replicas(system)) < episode.min_replicas:
-            continue
-        if reason := _find_reason(episode, explain_excluded):
-            excluded[episode.name] = reason
-        elif reason := _find_reason(episode, explain_unavailable):
-            unavailable[episode.name] = reason
-        else:
-            steps = list(episode.faults)
-            preparation = episode.preparation
-            if preparation and not (
-                explain_excluded(preparation) or explain_unavailable(preparation)
-            ):
-                steps.insert(0, preparation)
-            faults += [
-                ComponentSpec(step.name, {"episode": episode.name, **step.options})
-                for step in steps
-            ]
-
-    nemesis = []
-    for entry in plan.nemesis:
-        nemesis += faults if entry.name == STANDARD_TEST else [entry]
-    return replace(
-        plan, nemesis=tuple(nemesis), excluded_episodes=excluded, unavailable_episodes=unavailable
-    )
-
-
-def _find_reason(episode: StandardEpisode, explain: FaultObstacle) -> str:
-    return next(filter(None, map(explain, episode.faults)), "")
-
-
-def _list_expected_faults(system: System) -> set[str]:
-    """Return the faults that the test has, unless there is a reason against them."""
-    return {*list_default_faults(system), *_STORAGE_FAULTS, *system.capabilities.tolerated_faults}
-
-
-def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> str:
-    """Return why a correct system may break its promises under a fault, or ""."""
-    capabilities = system.capabilities
-    fault_type = get_fault_type(fault.name, fault.options)
-    excluded: Mapping[str, str] = capabilities.excluded_faults
-    if reason := excluded.get(fault_type.name):
-        return reason
-    if fault_type.data_effect is DataEffect.LOSES_UNSYNCED:  # It is a crash, and worse.
-        if POWER_FAILURE in plan.excluded_episodes:
-            return plan.excluded_episodes[POWER_FAILURE] or "Power failures are excluded."
-        if reason := excluded.get("kill") or excluded.get("lose-unsynced"):
-            return reason
-    if isinstance(system, StdioSystem) and fault_type.node_effect is NodeEffect.DOWN:
-        if "kill" not in {entry.fault for entry in plan.fuzz.list_tolerated()}:
-            return _NO_STORAGE
-    limit = capabilities.tolerated_faults.get(fault_type.name, NO_LIMIT)
-    if limit.minority_only and fault.options.get("targets") in (_select_all_nodes(system), OTHERS):
-        return limit.description or f"The plan tolerates `{fault_type.name}` only on a minority."
-    return ""
-
-
-def find_name_errors(plan: Plan, system: System) -> Iterator[OptionError]:
-    """Yield an error for each name of an episode that wrongly is, or is not, a standard one."""
-    if not (plan.has_standard_test or plan.excluded_episodes):
-        return
-    names = [episode.name for episode in list_standard_episodes(system)]
-    for name, entries in group_episodes(plan.nemesis):
-        if name in names and plan.has_standard_test:
-            message = f"the standard test has an episode {name!r}: choose another name"
-            yield OptionError(("nemesis", entries[0], "episode"), message, OptionCode.CONFLICT)
-    for name in plan.excluded_episodes:
-        if name not in names:
-            message = f"the standard test has no episode {name!r}: {suggest_spelling(name, names)}"
-            yield OptionError(("excluded_episodes", name), message, OptionCode.UNKNOWN_NAME)

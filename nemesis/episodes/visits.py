@@ -14,7 +14,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, is_episodic
 from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.targets import (
-    OTHERS,
+    RELATIVE_TARGETS,
     TARGET_KEYS,
     GrudgeTarget,
     NameKind,
@@ -146,6 +146,6 @@ def find_episode_errors(plan: Plan) -> Iterator[OptionError]:
             message = f"the faults of the episode {name!r} must follow each other"
             yield OptionError(("nemesis", entries[0], "episode"), message, OptionCode.CONFLICT)
         seen.add(name)
-        if plan.nemesis[entries[0]].options.get("targets") == OTHERS:
-            message = "`others` needs an earlier fault in its episode"
+        if (word := plan.nemesis[entries[0]].options.get("targets")) in RELATIVE_TARGETS:
+            message = f"`{word}` needs an earlier fault in its episode"
             yield OptionError(("nemesis", entries[0], "targets"), message, OptionCode.CONFLICT)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import TypeVar
 
 from msgspec import Struct, ValidationError, convert
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 
 # The `f` of the observations whose values are the structs below.
@@ -133,13 +133,24 @@ def find_episode_at(episodes: Sequence[RecordedEpisode], time: Nanos) -> Recorde
     return None
 
 
-def describe_episode_at(history: History, time: Nanos) -> str:
-    """Return a phrase such as "in episode 7 of 24: isolate n2", or "" before any episode."""
+def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] = ()) -> str:
+    """Return a phrase such as "in episode 7 of 24: isolate n2", or "" before any episode.
+
+    A write may be lost long before a read shows that. The phrase therefore also names the episode
+    of the first call in `evidence`, if that is an earlier one.
+    """
     episodes = find_episodes(history)
     if episode := find_episode_at(episodes, time):
-        return f"in {episode.title}"
-    earlier = [episode for episode in episodes if episode.end < time]
-    return f"after {earlier[-1].title}" if earlier else ""
+        phrase = f"in {episode.title}"
+    elif earlier := [episode for episode in episodes if episode.end < time]:
+        episode = earlier[-1]
+        phrase = f"after {episode.title}"
+    else:
+        return ""
+    origin = find_episode_at(episodes, min((call.end_time for call in evidence), default=time))
+    if origin and origin.start < episode.start:
+        phrase += f", but goes back to {origin.title}"
+    return phrase
 
 
 def _join_label(name: str, place: str) -> str:

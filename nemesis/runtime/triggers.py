@@ -162,7 +162,8 @@ class ScheduleOptions(Options):
         at: The time of the first injection, from the start of the run.
         duration: How long the fault lasts once it is applied. Requires `at`, `every`, `trigger`,
             `follows` or `episode`. Without it, a single injection lasts to its `until`, or to the
-            run's end, and a fault of an episode lasts a second.
+            run's end, and a fault of an episode lasts a second. With 0s, the next fault of an
+            episode follows at once.
         every: The time between the starts of two injections, and by default until the first.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
             (`joining`) or does something (`{sends: InstallSnapshot}`). `{sends: Ack, targets:
@@ -180,7 +181,7 @@ class ScheduleOptions(Options):
     episode: str | UnsetType = UNSET
     interval: PositiveDuration | UnsetType = UNSET
     at: Duration | UnsetType = UNSET
-    duration: PositiveDuration | UnsetType = UNSET
+    duration: Duration | UnsetType = UNSET
     every: PositiveDuration | UnsetType = UNSET
     trigger: Trigger | Annotated[list[Trigger], Meta(min_length=1)] | UnsetType = UNSET
     trigger_delay: Duration | UnsetType = UNSET
@@ -207,6 +208,9 @@ class ScheduleOptions(Options):
                     message += ". `interval` chooses random durations, so replace it with `every`"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
 
+        if self.duration == 0 and self.episode is UNSET:
+            message = "must be longer than 0s, except in an episode"
+            yield OptionError(("duration",), message, OptionCode.OUT_OF_RANGE)
         if self.trigger_timeout and not {"follows", "trigger"} <= given:
             message = "requires `follows` and `trigger`"
             yield OptionError(("trigger_timeout",), message, OptionCode.MISSING_KEY)

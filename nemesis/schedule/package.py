@@ -169,7 +169,8 @@ def schedule_fault(
     if schedule.episode is not UNSET:
         generator = gen.to_generator(None)
         default = min(fault.default_duration or DEFAULT_EPISODE_DURATION, DEFAULT_EPISODE_DURATION)
-        episode_part = EpisodePart(injections, schedule.duration or default)
+        duration = default if schedule.duration is UNSET else schedule.duration
+        episode_part = EpisodePart(injections, duration)
     elif schedule.follows is not UNSET:
         generator = WaitingFault(schedule.follows, follow)
     elif schedule.trigger is not UNSET:

@@ -16,6 +16,7 @@ from weaklink.nemesis.actions import CLIENTS, QUORUM_SAFE, ROLE_TARGETS
 from weaklink.nemesis.targets import (
     KIND_BY_KEYWORD,
     OTHERS,
+    RELATIVE_TARGETS,
     GroupsTarget,
     GrudgeTarget,
     NameKind,
@@ -27,6 +28,7 @@ from weaklink.nemesis.targets import (
     TargetName,
     TargetNames,
     list_names,
+    parse_name,
     parse_targets,
 )
 
@@ -65,14 +67,14 @@ def read_targets(
     Raises:
         OptionErrors: With paths that are relative to `options`.
     """
+    if not selects_links and "episode" in options and options.get("targets") in RELATIVE_TARGETS:
+        return (NodeSetTarget((parse_name(OTHERS),)),)  # The episode supplies the nodes.
     targets = parse_targets(options, scope.services)
     errors = list(_check_bare_list(targets))
     kinds = _NODE_KINDS
     if selects_links:
         kinds |= {NameKind.SHAPE}
         errors += _find_conflicts(options, targets)
-    elif "episode" in options and options.get("targets") == OTHERS:
-        kinds |= {NameKind.OTHERS}
     for target in targets:
         match target:
             case GroupsTarget():

@@ -42,7 +42,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
+from weaklink.harness.contracts.state_machine import (
+    Effect,
+    Persist,
+    ReportState,
+    Send,
+    SetTimer,
+    make_node_state,
+)
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.chain_replica import ChainReplica
@@ -227,6 +234,10 @@ class CraqNode(ChainReplica):
 
     def dump(self) -> NodeState:
         """Return the committed log and state, for comparison with the other nodes of the chain."""
+        return replace(self.dump_without_log(), log=self.store.dump_log())
+
+    def dump_without_log(self) -> NodeState:
+        """Return the committed state, and the chain whose nodes should have the same."""
         chain_id = self.position.chain_id
         is_unused_spare = (
             self.layout.version > 0
@@ -234,7 +245,7 @@ class CraqNode(ChainReplica):
             and self.node_id not in self.layout.removed
         )
         return replace(
-            self.store.dump(),
+            make_node_state([], self.store.dump_state()),
             group=f"{self.node_id}" if chain_id == NO_CHAIN else f"{chain_id}",
             is_missing=not (self.is_synced or is_unused_spare),
         )

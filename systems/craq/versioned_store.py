@@ -7,8 +7,6 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.state_machine import make_node_state
-from weaklink.harness.history.node_state import NodeState
 from weaklink.systems.craq.cluster_config import NO_CHAIN, key_to_slot
 from weaklink.systems.craq.message import (
     ABORT,
@@ -329,9 +327,9 @@ class VersionedStore:
                 return min(last_seq, self._epoch_ends[epoch])
         return 0
 
-    def dump(self) -> NodeState:
-        """Return the committed log, and each key's committed version and value."""
-        log = [
+    def dump_log(self) -> list[Any]:
+        """Return the committed log."""
+        return [
             [
                 entry.seq,
                 [[write.key, write.version, write.value] for write in entry.writes],
@@ -339,12 +337,15 @@ class VersionedStore:
             ]
             for entry in self.log[: self.committed_seq]
         ]
+
+    def dump_state(self) -> list[Any]:
+        """Return each key's committed version and value."""
         state = (
             [key, versions.version, versions.value]
             for key, versions in self.versions_by_key.items()
             if versions.version
         )
-        return make_node_state(log, sorted(state, key=repr))
+        return sorted(state, key=repr)
 
 
 def _to_completed_request(entry: ChainEntry) -> CompletedRequest:

@@ -249,6 +249,10 @@ class ReplicatedService(NodeStateMachine):
             )
         return make_node_state(entries, self.machine.dump_state())
 
+    def dump_without_log(self) -> NodeState:
+        """Return the state machine's state."""
+        return make_node_state([], self.machine.dump_state())
+
     def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
         """Summarize the node's Raft state."""
         raft = self.raft

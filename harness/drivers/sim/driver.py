@@ -426,12 +426,11 @@ class SimRun:
         """Wait until the replicas agree. If they do not, their states are the final ones."""
         delay = _DUMP_RETRY_DELAY
         if not (self._liveness and self._liveness.is_catching_up(started, self.time())):
-            states = self.cluster.node_states()
-            if not find_diverged_nodes(states):
+            if not find_diverged_nodes(self.cluster.node_states(with_logs=False)):
                 return self._answer(REPLICAS_SETTLED)
             waited = self.time() - started
             if waited > self._config.recovery_time:
-                self._final_dumps = states
+                self._final_dumps = self.cluster.node_states()
                 return self._answer(REPLICAS_DIFFER)
             delay += waited // 4  # Taking the states is expensive.
         return self._sim.schedule(self._sim.now + delay, self._check_replicas, started)

@@ -8,7 +8,12 @@ from weaklink.harness.base.durations import HOUR, MS, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.state_machine import ASKED_TAIL, NodeStateMachine, ReportState
+from weaklink.harness.contracts.state_machine import (
+    ASKED_TAIL,
+    NodeStateMachine,
+    ReportState,
+    dump_for_comparison,
+)
 from weaklink.harness.contracts.system import StateMachineSystem, StepChecker, all_node_ids
 from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
 from weaklink.harness.drivers.sim.message_costs import build_node_service_times
@@ -112,12 +117,12 @@ class SimCluster:
             if node.state_machine is not None and node.pending_effects is None
         }
 
-    def node_states(self) -> dict[NodeId, NodeState]:
+    def node_states(self, *, with_logs: bool = True) -> dict[NodeId, NodeState]:
         """Return the state of each node that is up and reports one."""
         states = {
-            name: node.state_machine.dump()
+            name: machine.dump() if with_logs else dump_for_comparison(machine)
             for name, node in self.nodes.items()
-            if node.state_machine is not None
+            if (machine := node.state_machine) is not None
         }
         return {name: state for name, state in states.items() if state is not None}
 

@@ -20,6 +20,7 @@ from weaklink.harness.contracts.state_machine import (
     Effect,
     NodeStateMachine,
     Send,
+    dump_for_comparison,
 )
 from weaklink.harness.contracts.system import (
     DelegatingSystem,
@@ -404,6 +405,10 @@ class _TracedMachine(NodeStateMachine):
     def dump(self) -> NodeState | None:
         """Return the wrapped node's state, or None if it reports none."""
         return cast(NodeStateMachine, self.machine).dump()
+
+    def dump_without_log(self) -> NodeState | None:
+        """Return the same, perhaps without the log."""
+        return dump_for_comparison(cast(NodeStateMachine, self.machine))
 
     def _call(
         self, kind: str, payload: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""

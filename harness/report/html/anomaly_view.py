@@ -153,6 +153,7 @@ def build_anomaly_view(
             for linearization in anomaly.partial_linearizations
         ),
     )
+    evidence = [calls[index] for index in page_anomaly.list_named_ops()]
     op_labels = {}
     for index in page_anomaly.list_named_ops():
         call = calls[index]
@@ -162,7 +163,7 @@ def build_anomaly_view(
         page_anomaly,
         sanitize_line(anomaly.description),
         notes=_list_notes(anomaly, indices),
-        episode=sanitize_line(describe_episode_at(history, page_anomaly.time)),
+        episode=sanitize_line(describe_episode_at(history, page_anomaly.time, evidence)),
         op_labels=op_labels,
         event_labels={index: item.label for index, item in items.items() if index not in calls},
         cycle=cycle,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from itertools import cycle
 
 from msgspec import Struct, json
@@ -22,15 +22,10 @@ from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
 from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
 from weaklink.harness.generator.work_limits import limit_pending
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.nemesis.episodes.pacing import (
-    POLL_INTERVAL,
-    EpisodePacer,
-    ServiceObserver,
-    VisitResult,
-)
+from weaklink.nemesis.episodes.observer import ServiceObserver
+from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, IdleClients, VisitResult
 from weaklink.nemesis.episodes.visits import EpisodeVisit, list_visits
 from weaklink.nemesis.recorded.episodes import (
     EPISODE_END_F,
@@ -116,13 +111,13 @@ class EpisodeStage:
     def _is_over(self) -> bool:
         return self._has_reached_event_limit or self._has_alarm()
 
-    def _reserve_clients(self, nodes: Collection[NodeId]) -> None:
-        """Keep every other client of some nodes idle, if the workload can do without any client."""
+    def _reserve_clients(self, idle: IdleClients) -> None:
+        """Keep some clients idle, if the workload can do without any client."""
         threads = []
         if self._built.workload.supports_pinned_clients:
             homes = self._recovery.report.homes
-            for node in nodes:
-                threads += [thread for thread, home in enumerate(homes) if home == node][1::2]
+            for node, share in idle.items():
+                threads += [thread for thread, home in enumerate(homes) if home == node][share]
         self._gate.reserved_threads = thread_mask(threads)
 
     def _run_visits(self) -> Script[None]:

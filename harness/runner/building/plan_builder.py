@@ -32,12 +32,12 @@ from weaklink.harness.runner.building.workload_builder import WorkloadBuilder, t
 from weaklink.harness.runner.building.workload_support import find_support_error
 from weaklink.nemesis.actions import STALL_ACTIONS, FailDiskCalls
 from weaklink.nemesis.catalog import get_fault_type
-from weaklink.nemesis.episodes.standard import expand_standard_test, find_name_errors
+from weaklink.nemesis.episodes.expansion import expand_standard_test, find_name_errors
 from weaklink.nemesis.episodes.visits import find_episode_errors
 from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
 from weaklink.nemesis.schedule.package import NemesisPackage
-from weaklink.nemesis.targets import OTHERS
+from weaklink.nemesis.targets import RELATIVE_TARGETS
 from weaklink.nemesis.validation.limits import may_destroy_data
 from weaklink.nemesis.validation.support import check_fault
 from weaklink.nemesis.validation.targets import TargetScope
@@ -206,7 +206,7 @@ class PlanBuilder:
 
         def explain_unsupported(fault: ComponentSpec) -> str:
             options = {"episode": "trial", **fault.options}
-            if options.get("targets") == OTHERS:  # They depend on an earlier fault.
+            if options.get("targets") in RELATIVE_TARGETS:  # They depend on an earlier fault.
                 del options["targets"]
             alone = ComponentSpec(fault.name, options)
             errors = PlanBuilder(self._resolved.with_changes(nemesis=(alone,))).errors

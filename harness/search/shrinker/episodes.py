@@ -25,8 +25,15 @@ def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
         return
     failing = find_episode_at(recorded, run.failure_time or run.history.end_time) or recorded[-1]
     episodes = group_episodes(run.plan.nemesis)
-    last = [name for name, _ in episodes].index(failing.header.name)
-    for first in dict.fromkeys((last, max(0, last - 1), 0)):
+    names = [name for name, _ in episodes]
+    last = names.index(failing.header.name)
+    spans = [(last, last), (max(0, last - 1), last), (0, last)]
+    # A write may have been lost long before a read showed that.
+    times = [run.history.calls[index].end_time for index in run.counterexample]
+    if origin := find_episode_at(recorded, min(times, default=failing.start + 1)):
+        first = names.index(origin.header.name)
+        spans.insert(0, (first, first))
+    for first, last in dict.fromkeys(spans):
         entries = [index for _, indexes in episodes[first : last + 1] for index in indexes]
         if len(entries) < len(run.plan.nemesis):
             yield _with_faults(run.plan, [run.plan.nemesis[index] for index in entries])

@@ -43,6 +43,14 @@ def run(plan: Plan) -> tuple[RunResult, History]:
     return run_plan(plan, options), histories[0]
 
 
+def list_served_writes(history: History, start: int, end: int) -> list[Any]:
+    return [
+        call
+        for call in history.calls
+        if call.is_ok and call.invoke.f != "read" and start <= call.end_time <= end
+    ]
+
+
 @pytest.mark.quick
 @pytest.mark.parametrize("election_timeout_s", [0.3, 3])
 def test_old_leader_runs_beside_a_new_one_however_long_the_failover_takes(
@@ -75,6 +83,55 @@ def test_others_are_the_peers_of_the_first_faults_nodes() -> None:
     kill = {"episode": "isolate", "fault": "kill", "targets": "others"}
     _, history = run(make_plan(ISOLATE | {"targets": "n2"}, kill))
     assert [set(fault.nodes) for fault in find_fault_intervals(history)] == [{"n2"}, {"n1", "n3"}]
+
+
+def test_stopped_nodes_return_in_reverse_order_and_a_majority_serves_first() -> None:
+    first = CRASH | {"duration": "0s"}
+    _, history = run(make_plan(first, CRASH | {"targets": "others"}))
+    last_to_return, others = find_fault_intervals(history)
+    assert others.start - last_to_return.start < SECOND / 100
+    assert list_served_writes(history, others.end, last_to_return.end)
+
+
+def test_majority_that_waits_for_the_last_node_is_unknown_unless_the_plan_says_so() -> None:
+    system = {"name": "craq", "managers": 1, "ensemble": 0}
+    targets = ({"together": ["manager", "head"]}, "tail")
+    faults = [CRASH | {"targets": target, "duration": "0s"} for target in targets]
+    assert run(make_plan(*faults, system=system, rate=5))[0].exit_code == EXIT_UNKNOWN
+    thresholds = {"min_ok_ops_during_faults": 0}
+    assert run(make_plan(*faults, system=system, rate=20, thresholds=thresholds))[0].exit_code == 0
+
+
+@pytest.mark.parametrize(("nodes", "count"), [(2, 0), (3, 1), (4, 1), (5, 2)])
+def test_some_others_leave_a_majority(nodes: int, count: int) -> None:
+    slow = {"episode": "crash", "fault": "slow-disk", "targets": "n1", "duration": "0s"}
+    _, history = run(make_plan(slow, CRASH | {"targets": "some-others"}, nodes=nodes))
+    killed = [node for fault in find_fault_intervals(history)[1:] for node in fault.nodes]
+    assert len(killed) == count and "n1" not in killed
+
+
+def test_node_that_is_down_recovers_before_it_crashes_again() -> None:
+    _, history = run(make_plan(CRASH, {"episode": "crash", "fault": "kill"}))
+    first, second = find_fault_intervals(history)
+    assert first.nodes == second.nodes
+    assert list_served_writes(history, first.end, second.start)
+
+
+@pytest.mark.parametrize(("duration", "is_quiet"), [("50ms", True), ("500ms", False)])
+def test_few_clients_are_active_before_a_fault_that_follows_a_failover_closely(
+    duration: str, is_quiet: bool
+) -> None:
+    isolate = ISOLATE | {"targets": "leader", "duration": duration}
+    kill = {"episode": "isolate", "fault": "kill", "targets": "others"}
+    _, history = run(make_plan(isolate, kill, concurrency=60))
+    partition, crash = find_fault_intervals(history)
+    threads = {
+        call.invoke.process % 60
+        for call in history.calls
+        if partition.start < call.invoke.time < crash.start
+    }
+    other_threads = [thread for thread in threads if f"n{thread % 3 + 1}" not in partition.nodes]
+    assert (len(other_threads) == 2) == is_quiet
 
 
 def test_episodes_repeat_until_the_time_limit_but_all_run_once() -> None:
@@ -163,6 +220,7 @@ class DivergesUntilRestart(RaftStore):
         if node_id == "n2" and self._starts_of_n2 == 2:
             dump = node.dump
             node.dump = lambda: type(dump())(dump().log, {"lost": True}, "other")
+            node.dump_without_log = node.dump
         return node
 
 
@@ -186,7 +244,13 @@ def test_shrinking_starts_from_the_episode_that_failed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("bug", "nodes"), [("reads-without-round", 3), ("ack-before-fsync", 3), ("minority-quorum", 5)]
+    ("bug", "nodes"),
+    [
+        ("reads-without-round", 3),
+        ("ack-before-fsync", 3),
+        ("elect-shorter-log", 3),
+        ("minority-quorum", 5),
+    ],
 )
 def test_standard_test_finds_a_seeded_bug_from_what_clients_see(bug: str, nodes: int) -> None:
     plan = {

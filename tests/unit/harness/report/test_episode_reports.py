@@ -12,6 +12,8 @@ from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.base.durations import MS
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.progress import RunProgress
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.coverage_table import (
     MAX_BRIEF_ROWS,
@@ -84,6 +86,16 @@ def test_brief_table_has_a_bounded_size() -> None:
 )
 def test_each_moment_has_its_episode(time: int, phrase: str) -> None:
     assert describe_episode_at(HISTORY, time * MS) == phrase
+
+
+@pytest.mark.parametrize(("written", "is_earlier"), [(50, True), (899, False)])
+def test_lost_write_also_names_the_episode_that_acknowledged_it(
+    written: int, is_earlier: bool
+) -> None:
+    write = Call(Op(0, 0, 0, "invoke", "write", 1), Op(1, written * MS, 0, "ok", "write", 1))
+    phrase = describe_episode_at(HISTORY, 900 * MS, [write])
+    assert phrase.startswith("in episode 3 of 3: pause n1")
+    assert phrase.endswith("but goes back to episode 1 of 3: crash n1") == is_earlier
 
 
 def test_faults_of_episodes_share_the_rows_of_a_plot() -> None:

@@ -64,8 +64,9 @@ def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> No
         "rolling-restart",
         "partial-partition",
     }
-    assert list_faults(plan)["power-failure"] == ["slow-disk", "lose-unsynced"]
-    assert list_targets(plan, "power-failure") == ["all"]
+    assert list_faults(plan)["power-failure"] == ["slow-disk"] * 2 + ["lose-unsynced"] * 2
+    assert list_targets(plan, "power-failure") == ["n1", "n2", "n3"]
+    assert list_targets(plan, "torn-write-all") == ["all"]
     assert not plan.excluded_episodes and not plan.unavailable_episodes
 
 
@@ -85,8 +86,7 @@ def test_each_fault_that_a_plan_can_declare_has_an_episode() -> None:
     injected = {
         get_fault_type(fault.name, fault.options).name
         for episode in list_standard_episodes(system)
-        for fault in (*episode.faults, episode.preparation)
-        if fault
+        for fault in (*episode.faults, *episode.preparations)
     }
     assert declarable <= injected
 
@@ -143,12 +143,18 @@ def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
     }
 
 
+def test_system_that_survives_only_the_crash_of_a_minority_never_loses_all_power() -> None:
+    plan = load(PROGRAM, fuzz={"tolerated_faults": [{"fault": "kill", "minority_only": True}]})
+    assert {"power-failure", "torn-write-all", "crash-all"} <= plan.excluded_episodes.keys()
+    assert {"crash", "torn-write"} <= list_faults(plan).keys()
+
+
 def test_missing_preparation_is_dropped_but_a_missing_fault_is_recorded(
     missing_faults: set[str],
 ) -> None:
     missing_faults.update(["slow-disk", "torn-write"])
     plan = load(PROGRAM)
-    assert list_faults(plan)["power-failure"] == ["lose-unsynced"]
+    assert list_faults(plan)["power-failure"] == ["lose-unsynced"] * 2
     assert plan.unavailable_episodes.keys() == {"torn-write", "torn-write-all"}
 
 
@@ -198,6 +204,8 @@ KILL = {"episode": "a", "fault": "kill"}
         ({"nemesis": ["standard", KILL | {"episode": "pause"}]}, "nemesis.1.episode"),
         ({"excluded_episodes": {"power": "A typo."}}, "excluded_episodes.power"),
         ({"nemesis": [KILL | {"targets": "others"}]}, "nemesis.0.targets"),
+        ({"nemesis": [KILL | {"targets": "some-others"}]}, "nemesis.0.targets"),
+        ({"nemesis": [{"fault": "kill", "at": "1s", "duration": "0s"}]}, "nemesis.0.duration"),
         ({"ops": [{"at": "1s"}]}, "ops"),
     ],
 )

@@ -333,7 +333,7 @@ def test_slots_moved_back_keep_state_from_the_other_chain(interim_value: str | N
     chains.grant_layout(moved_back, "n1", "n2")
     chains.deliver_all()
     assert chains.clean_value("n2", KEY_A) == (interim_value or "a")
-    assert chains["n2"].store.dump().digest == chains["n1"].store.dump().digest
+    assert chains["n2"].store.dump_state() == chains["n1"].store.dump_state()
 
 
 @pytest.mark.parametrize("is_last_part", [True, False])
@@ -389,7 +389,8 @@ def test_replaying_log_in_one_batch_gives_the_same_state() -> None:
     restored = type(store)()
     restored.extend(store.log)
     restored.commit(store.committed_seq)
-    assert restored.dump() == store.dump()
+    assert restored.dump_state() == store.dump_state()
+    assert restored.dump_log() == store.dump_log()
     assert restored.migrated_slots == store.migrated_slots
 
 
