@@ -129,12 +129,12 @@ def run_matrix(
 
 def _format_dimension(key: str, values: Sequence[Any]) -> str:
     """Convert a dimension to the argument of `--matrix`."""
-    import yaml
+    from weaklink.harness.plan.yaml_writer import format_yaml
 
     if isinstance(values, str) or not isinstance(values, Sequence):
         raise UserError(f"matrix: expected a list of values for {key}, got {values!r}")
     data = build_tree(list(values), f".matrix.{key}").to_builtins()
-    text = yaml.safe_dump(data, default_flow_style=True, sort_keys=False, width=sys.maxsize)
+    text = format_yaml(data, width=sys.maxsize, flow_style=True)
     return f"{key}={text.strip().removeprefix('[').removesuffix(']')}"
 
 

@@ -24,7 +24,8 @@ from weaklink.apps.sweep.session_spec import FIRST_CHECKPOINT, SessionSpec, Star
 from weaklink.apps.sweep.sweep_cases import SweepCase, make_case_plan
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.migration import dump_saved_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.reproduction.repro_command import executable_name, format_env_prefix
 from weaklink.harness.search.case_source import PlannedRun
 
@@ -152,7 +153,7 @@ class RunPlanner:
         path = self._directory / f"{stem}.yaml"
         ensure_inside(self._results_dir, path)
         self._directory.mkdir(parents=True, exist_ok=True)
-        path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
+        path.write_text(dump_saved_plan(plan, ""), encoding="utf-8")
         return PlannedSweepRun(
             replace(plan, path=path),
             is_minimal=True,

@@ -21,11 +21,13 @@ from typing import Any
 
 import msgspec
 
+from weaklink.harness.base.input_limits import MAX_YAML_BYTES
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
-from weaklink.harness.plan.yaml_source import MAX_PLAN_LENGTH, PlanNode, build_tree
+from weaklink.harness.plan.yaml_source import PlanNode, build_tree
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE
 
 FORMAT_VERSION = 2
@@ -52,7 +54,8 @@ _FORMAT_1_CHANGED_CHECKS = frozenset({"limits", "lock", "queue"})
 
 def dump_saved_plan(plan: Plan, command: str) -> str:
     """Serialize a plan for the results directory, with its format and the command that runs it."""
-    header = f"{_COMMAND_COMMENT}{command}\n" if command else ""
+    line = strip_control_chars(command).replace("\n", " ")
+    header = f"{_COMMAND_COMMENT}{line}\n" if command else ""
     return f"{header}{dump_plan(plan)}{_FORMAT_COMMENT}{FORMAT_VERSION}\n"
 
 
@@ -72,7 +75,7 @@ def read_plan_format(path: Path) -> int:
     with suppress(OSError):
         if path.is_file():  # A pipe can be read only once.
             with path.open("rb") as file:
-                text = file.read(4 * MAX_PLAN_LENGTH)  # A character has up to four bytes.
+                text = file.read(MAX_YAML_BYTES)
     if version := find_format_comment(text):
         return version
     # In format 1, a shrunk plan did not state its format.

@@ -36,6 +36,7 @@ from weaklink.harness.plan.schema import (
     Plan,
     PlanDocument,
     ScheduledOp,
+    derive_name,
     is_episodic,
 )
 from weaklink.harness.plan.secret_variables import collect_file_variables, record_variables
@@ -374,7 +375,7 @@ def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[
     for key in ("title", "description"):  # These are only displayed, so variables stay as written.
         if key in data and tree.value[key].source_text:
             data[key] = tree.value[key].source_text.replace("$${", "${")
-    data.setdefault("name", path.stem if path else _name_from_components(data))
+    data.setdefault("name", derive_name(path.stem) if path else _name_from_components(data))
 
     errors = list(_check_top_level(tree))
     values = _convert_keys(PlanDocument, data, errors)

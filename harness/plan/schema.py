@@ -70,8 +70,6 @@ MAX_NAME_LENGTH = 80
 RESERVED_NAMES = ("current", "latest", "index.html", "failures.json", "README.md", "matrices")
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
-_YAML_STR_TAG = "tag:yaml.org,2002:str"
-_YAML_MAP_TAG = "tag:yaml.org,2002:map"
 # The keys that a saved plan has only if they are in use.
 _OMITTED_IF_EMPTY = (
     "excluded_episodes",
@@ -144,6 +142,16 @@ def _component_type(key: str, list_implied: Callable[[], Mapping[str, str]]) -> 
         partial(_parse_component, key, list_implied),
         lambda component: {key: component.name, **component.options},
     )
+
+
+def derive_name(file_stem: str) -> str:
+    """Return the default name of a plan, which is usable as a directory under results/.
+
+    >>> [derive_name(stem) for stem in ("kv", "my plan (2)", "latest")]
+    ['kv', 'my-plan-2', 'latest-plan']
+    """
+    name = "-".join(re.findall(_NAME_PATTERN, file_stem))[:MAX_NAME_LENGTH] or "plan"
+    return f"{name}-plan" if name in RESERVED_NAMES else name
 
 
 def _parse_name(name: str) -> str:
@@ -729,14 +737,6 @@ def list_package_names(plan: Plan) -> tuple[str, ...]:
     )
 
 
-class _QuotedString(str):
-    """A string that is quoted in YAML, so that it stays a string when variables expand."""
-
-
-class _FlowMapping(dict[str, Any]):
-    """A mapping that is written in YAML flow style, with braces."""
-
-
 def format_hosts(hosts: str | tuple[str, ...]) -> str:
     """Format a plan's `hosts` for display.
 
@@ -757,6 +757,8 @@ def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -
         for_display: Omit the keys that are not meant for people. The plan may then be incomplete.
     """
     import yaml
+
+    from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
 
     document = dump_options(plan, PlanDocument, omit_defaults=compact)
     if not compact:
@@ -781,29 +783,8 @@ def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -
         fast_dumper = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
         footer = yaml.dump(generated, Dumper=fast_dumper)
     if ops is not None:  # Last, and one per line.
-        document["ops"] = [_FlowMapping(_to_yaml_data(op, {})) for op in ops]
-
-    class Dumper(yaml.SafeDumper):
-        """A subclass, so that the representers below do not affect other users of PyYAML."""
-
-    Dumper.add_representer(
-        _FlowMapping,
-        lambda dumper, op: dumper.represent_mapping(_YAML_MAP_TAG, op, flow_style=True),
-    )
-    Dumper.add_representer(
-        _QuotedString, lambda dumper, text: dumper.represent_scalar(_YAML_STR_TAG, text, style="'")
-    )
-    flow = None if compact else False
-    body = yaml.dump(
-        document,
-        None,
-        Dumper,
-        default_flow_style=flow,
-        sort_keys=False,
-        allow_unicode=True,
-        width=100,
-    )
-    return body + footer
+        document["ops"] = [FlowMapping(_to_yaml_data(op, {})) for op in ops]
+    return format_yaml(document, width=100, flow_style=None if compact else False) + footer
 
 
 def stable_field_path(field: str) -> str:
@@ -832,12 +813,14 @@ def _to_yaml_data(value: Any, variables: Mapping[tuple[str, str], str], field: s
 
     Any other `${` is escaped as `$${`, so that it is not read back as a variable.
     """
+    from weaklink.harness.plan.yaml_writer import QuotedString
+
     if isinstance(value, Mapping):
         return {str(k): _to_yaml_data(v, variables, f"{field}.{k}") for k, v in value.items()}
     if isinstance(value, (list, tuple)):
         return [_to_yaml_data(v, variables, f"{field}.{i}") for i, v in enumerate(value)]
     if written := variables.get((stable_field_path(field), str(value))):
-        return _QuotedString(written) if isinstance(value, str) else written
+        return QuotedString(written) if isinstance(value, str) else written
     if isinstance(value, str):
         return value.replace("${", "$${")
     return value

@@ -1,67 +1,129 @@
-"""Parse YAML text into PyYAML's nodes, with libyaml where that gives the same result.
+"""Parse YAML into PyYAML's nodes. PyYAML also decodes the bytes, as UTF-8 or UTF-16.
 
-PyYAML's Python parser defines which plans are valid, and words the errors. libyaml is ten times
-faster, which matters to commands that read hundreds of plans.
+libyaml is tried first, because it is ten times faster, and accepts tabs wherever YAML does.
+PyYAML's own parser words the errors better, and also accepts `{a:[b]}`.
 """
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from functools import lru_cache
+from pathlib import Path
 
 import yaml
+from yaml.reader import ReaderError
 
-_MAX_NATIVE_DEPTH = 100
-_MAX_SCANNED_LENGTH = 10_000  # Scanning nested brackets takes quadratic time.
-_BLOCK_HEADER_WITH_COMMENT = re.compile(r"[|>][-+\d]*#")
+from weaklink.harness.base.errors import PlanError, SourceLocation
+from weaklink.harness.base.input_limits import (
+    MAX_DEPTH,
+    MAX_YAML_BYTES,
+    MAX_YAML_VALUES,
+    TOO_DEEP_MESSAGE,
+    TOO_MANY_VALUES_MESSAGE,
+)
+from weaklink.harness.base.options import OptionCode
+
+
+class _LimitError(yaml.YAMLError):
+    """The document exceeds a limit within the collection `parent`."""
+
+    def __init__(self, message: str, parent: yaml.Node) -> None:
+        super().__init__(message)
+        self.line: int = parent.start_mark.line + 1
+
+
+class _LimitedResolver(yaml.resolver.Resolver):
+    """Stops a loader before a document overflows the stack, or takes long."""
+
+    _depth = 0
+    _node_count = 0
+
+    def descend_resolver(self, current_node: yaml.Node, current_index: object) -> None:
+        self._depth += 1
+        self._node_count += 1
+        if self._depth > 2 * MAX_DEPTH:  # The exact limits are applied to the expanded tree.
+            raise _LimitError(TOO_DEEP_MESSAGE, current_node)
+        if self._node_count > 2 * MAX_YAML_VALUES:  # Keys are nodes too.
+            raise _LimitError(TOO_MANY_VALUES_MESSAGE, current_node)
+
+    def ascend_resolver(self) -> None:
+        self._depth -= 1
+
+
+class _Loader(yaml.SafeLoader, _LimitedResolver):
+    pass
+
 
 if yaml.__with_libyaml__:
 
-    class _NativeLoader(yaml.CSafeLoader):
-        """A loader that stops before deep nesting overflows the C stack."""
-
-        _depth = 0
-
-        def descend_resolver(self, current_node: object, current_index: object) -> None:
-            self._depth += 1
-            if self._depth > _MAX_NATIVE_DEPTH:
-                raise RecursionError
-
-        def ascend_resolver(self) -> None:
-            self._depth -= 1
+    class _NativeLoader(yaml.CSafeLoader, _LimitedResolver):
+        pass
 
 
 @lru_cache(maxsize=256)
-def compose_document(text: str) -> yaml.Node | None:
+def compose_document(data: bytes) -> yaml.Node | None:
     """Parse YAML into shared nodes. A search reads each plan twice: to select it and to load it.
 
     The `style` of a plain scalar is None or "". The result is None if there is no document.
 
     Raises:
-        yaml.YAMLError: If the text is not a single YAML document.
-        RecursionError: If it is nested too deeply.
+        yaml.YAMLError: If the data is not a single YAML document, or exceeds a limit.
     """
-    with suppress(yaml.YAMLError, RecursionError, UnicodeError):
-        if yaml.__with_libyaml__ and not _has_disputed_syntax(text):
-            return _NativeLoader(text).get_single_node()
-    return yaml.SafeLoader(text).get_single_node()
+    if yaml.__with_libyaml__:
+        with suppress(yaml.MarkedYAMLError):
+            return _NativeLoader(data).get_single_node()
+    return _Loader(data).get_single_node()
 
 
-def _has_disputed_syntax(text: str) -> bool:
-    """Return whether the two parsers might read `text` differently.
+def compose_file(path: Path, derived_text: str = "") -> yaml.Node | None:
+    """Parse a file, or else `derived_text` in its place, like `compose_document`.
 
-    They differ on tabs, byte order marks, directives, a comment directly after the header of a
-    block scalar, tags, and question marks. The last two mean nothing in quotes or in a block.
+    Raises:
+        PlanError: If the file is unreadable, is not a single YAML document, or exceeds a limit.
     """
-    if "\t" in text or "\ufeff" in text or "\n%" in f"\n{text}":
-        return True
-    if _BLOCK_HEADER_WITH_COMMENT.search(text):
-        return True
-    unquoted_marks = text.count("!") + text.count("?")
-    if unquoted_marks and len(text) < _MAX_SCANNED_LENGTH:
-        for token in yaml.scan(text, yaml.CSafeLoader):
-            if isinstance(token, yaml.ScalarToken) and not token.plain:
-                quoted = text[token.start_mark.index : token.end_mark.index]
-                unquoted_marks -= quoted.count("!") + quoted.count("?")
-    return unquoted_marks > 0
+    data = derived_text.encode() or _read_file(path)
+    try:
+        return compose_document(data)
+    except ReaderError as error:
+        line = data.count(b"\n", 0, error.position) + 1
+        problem = f"not UTF-8 or UTF-16 text: {error.reason}"
+    except yaml.MarkedYAMLError as error:
+        mark = error.problem_mark or error.context_mark
+        line = mark.line + 1 if mark else 0
+        problem = _describe_syntax_error(error)
+    except _LimitError as error:
+        line = error.line
+        problem = str(error)
+    raise PlanError.from_location(SourceLocation(str(path), line), problem, OptionCode.INVALID_YAML)
+
+
+def _read_file(path: Path) -> bytes:
+    try:
+        if path.is_char_device():  # Reading a device may never end.
+            raise _make_unreadable_error(path, "is a device, not a plan")
+        with path.open("rb") as file:
+            data = file.read(MAX_YAML_BYTES + 1)
+    except FileNotFoundError:
+        raise _make_unreadable_error(path, "no such file") from None
+    except IsADirectoryError:
+        raise _make_unreadable_error(path, "is a directory, not a plan") from None
+    except OSError as error:
+        raise _make_unreadable_error(path, f"cannot be read: {error.strerror}") from None
+    if len(data) > MAX_YAML_BYTES:
+        message = f"too large for a plan: the limit is {MAX_YAML_BYTES >> 20} MB"
+        raise _make_unreadable_error(path, message)
+    return data
+
+
+def _make_unreadable_error(path: Path, message: str) -> PlanError:
+    return PlanError.from_location(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
+
+
+def _describe_syntax_error(error: yaml.MarkedYAMLError) -> str:
+    if error.context == "expected a single document in the stream":
+        return "a second document begins here; a plan is one document"
+    problem = error.problem or "it cannot be read"
+    if "'\\t'" in problem:
+        return "not YAML: found a tab; YAML is indented by spaces"
+    context = f" ({error.context})" if error.context else ""
+    return f"not YAML: {problem}{context}"

@@ -12,6 +12,13 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.input_limits import (
+    MAX_DEPTH,
+    MAX_YAML_CHARACTERS,
+    MAX_YAML_VALUES,
+    TOO_DEEP_MESSAGE,
+    TOO_MANY_VALUES_MESSAGE,
+)
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionCode, OptionPath, describe_value, format_path
 from weaklink.harness.contracts.system import plugin_import_path
@@ -24,12 +31,8 @@ _VARIABLE = re.compile(
     r"\$(?P<escaped>\$\{)|\$\{(?P<name>\w+)(?::-(?P<default>(?:\{[^{}]*\}|[^}])*))?\}"
 )
 MIN_SECRET_LENGTH = 6  # Shorter values match unrelated text too often to be redacted.
-MAX_PLAN_LENGTH = 1_000_000  # In characters.
-MAX_VALUES = 100_000  # Per plan. An alias counts each time that it is used.
 MAX_NUMBER = 1e300
 OUT_OF_RANGE_MESSAGE = "expected a finite number below 1e300"
-MAX_DEPTH = 50  # The maximum nesting of mappings and lists.
-TOO_DEEP_MESSAGE = f"lists and mappings are nested more than {MAX_DEPTH} deep"
 _SURROGATE = re.compile("[\ud800-\udfff]")  # Half of a UTF-16 surrogate pair.
 _STRING_TAG = "tag:yaml.org,2002:str"
 _TIMESTAMP_TAG = "tag:yaml.org,2002:timestamp"
@@ -295,23 +298,14 @@ def parse_yaml_file(
     Raises:
         PlanError: If the file is unreadable, is not YAML, or is not a mapping.
     """
-    import yaml
+    from weaklink.harness.plan.yaml_composer import compose_file
 
-    from weaklink.harness.plan.yaml_composer import compose_document
-
-    try:
-        node = compose_document(derived_text or _read_text(path))
-    except yaml.MarkedYAMLError as error:
-        raise _syntax_error(error, path) from None
-    except RecursionError:
-        raise PlanError.from_location(
-            SourceLocation(str(path)), TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML
-        ) from None
+    node = compose_file(path, derived_text)
     if node is None:
         message = "the file is empty; a plan has at least `system` and `workload`"
         raise PlanError.from_location(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
     location = SourceLocation(str(path)) if derived_text else None
-    tree = _TreeBuilder(yaml.SafeLoader(""), str(path), environ, issues, location).build(node)
+    tree = _TreeBuilder(str(path), environ, issues, location).build(node)
     if not isinstance(tree.value, dict):
         message = f"expected a mapping (key: value), got {describe_value(tree.value)}"
         raise PlanError.from_location(tree.location, message, OptionCode.WRONG_TYPE)
@@ -322,11 +316,11 @@ def list_top_level_keys(path: Path) -> set[str]:
     """Return the keys of the YAML mapping in a regular file, if it has one."""
     import yaml
 
-    from weaklink.harness.plan.yaml_composer import compose_document
+    from weaklink.harness.plan.yaml_composer import compose_file
 
     try:
-        node = compose_document(_read_text(path)) if path.is_file() else None
-    except (PlanError, yaml.YAMLError, RecursionError):
+        node = compose_file(path) if path.is_file() else None
+    except PlanError:
         return set()
     entries = node.value if isinstance(node, yaml.MappingNode) else ()
     return {key.value for key, _ in entries if isinstance(key, yaml.ScalarNode)}
@@ -378,23 +372,20 @@ def parse_override(
     """
     import yaml
 
+    from weaklink.harness.plan.yaml_composer import compose_document
+
     location = SourceLocation(override.flag)
     try:
-        loader = yaml.SafeLoader(override.text)
-        node = loader.get_single_node()
-        value = (
-            _TreeBuilder(loader, override.flag, environ, issues, location).build(node)
-            if node
-            else None
-        )
-    except (yaml.YAMLError, RecursionError) as error:
-        detail = getattr(error, "problem", None) or str(error)
+        node = compose_document(override.text.encode(errors="surrogateescape"))
+    except yaml.YAMLError as error:
+        detail = getattr(error, "problem", None) or getattr(error, "reason", None) or str(error)
         issues.append(
             ValidationIssue(
                 location, override.field, f"not a YAML value: {detail}", OptionCode.INVALID_YAML
             )
         )
         return None
+    value = _TreeBuilder(override.flag, environ, issues, location).build(node) if node else None
     new = (
         PlanNode(None, location)
         if value is None
@@ -476,64 +467,6 @@ def _move_scalar(node: PlanNode) -> PlanNode:
     return scalar
 
 
-def _unreadable_error(path: Path, message: str) -> PlanError:
-    return PlanError.from_location(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
-
-
-def _read_text(path: Path) -> str:
-    """Return the text of a plan file, or raise PlanError if it is unreadable or not plain text."""
-    try:
-        if path.is_char_device():  # Reading a device may never end.
-            raise _unreadable_error(path, "is a device, not a plan")
-        with path.open(encoding="utf-8") as file:
-            text = file.read(MAX_PLAN_LENGTH + 1)
-        if len(text) > MAX_PLAN_LENGTH:
-            raise _unreadable_error(
-                path, f"the file is too long for a plan: it has over {MAX_PLAN_LENGTH:,} characters"
-            )
-    except FileNotFoundError:
-        raise _unreadable_error(path, "no such file") from None
-    except IsADirectoryError:
-        raise _unreadable_error(path, "is a directory, not a plan") from None
-    except OSError as error:
-        raise _unreadable_error(path, f"cannot be read: {error.strerror}") from None
-    except UnicodeDecodeError as error:
-        raise _unreadable_error(
-            path, f"the file is not UTF-8 text (byte {error.start} is invalid)"
-        ) from None
-    for number, line in enumerate(text.splitlines(), 1):
-        if line.isprintable():
-            continue
-        bad = next((c for c in line if not (c.isprintable() or c in "\t\ufeff")), None)
-        if bad is not None:
-            message = f"not a YAML file: it contains the unprintable character {bad!r}"
-            raise PlanError.from_location(
-                SourceLocation(str(path), number), message, OptionCode.INVALID_YAML
-            )
-    return text
-
-
-def _syntax_error(error: yaml.MarkedYAMLError, path: Path) -> PlanError:
-    """Convert a PyYAML syntax error to a PlanError with a line number and a readable message."""
-    mark = error.problem_mark or error.context_mark
-    location = SourceLocation(str(path), mark.line + 1 if mark else 0)
-    if error.context == "expected a single document in the stream":
-        return PlanError.from_location(
-            location,
-            "a second document begins here; a plan is one document",
-            OptionCode.INVALID_YAML,
-        )
-    problem = error.problem or "it cannot be read"
-    if "'\\t'" in problem:
-        return PlanError.from_location(
-            location, "not YAML: found a tab; YAML is indented by spaces", OptionCode.INVALID_YAML
-        )
-    context = f" ({error.context})" if error.context else ""
-    return PlanError.from_location(
-        location, f"not YAML: {problem}{context}", OptionCode.INVALID_YAML
-    )
-
-
 class _TreeBuilder:
     """Converts PyYAML nodes to PlanNodes, and collects the issues that it finds.
 
@@ -543,18 +476,20 @@ class _TreeBuilder:
 
     def __init__(
         self,
-        loader: yaml.SafeLoader,
         source: str,
         environ: Mapping[str, str],
         issues: list[ValidationIssue],
         location: SourceLocation | None = None,
     ) -> None:
-        self.loader = loader
+        import yaml
+
+        self.loader = yaml.SafeLoader("")
         self.source = source
         self.environ = environ
         self.issues = issues
         self.fixed_location = location
         self.value_count = 0
+        self.character_count = 0
         # The enclosing nodes, to detect an alias that refers to one of them.
         self.ancestor_ids: list[int] = []
 
@@ -582,11 +517,20 @@ class _TreeBuilder:
         """Push a YAML node on the ancestor stack, enforcing the plan's depth and size limits."""
         if len(self.ancestor_ids) == MAX_DEPTH:
             raise PlanError.from_location(location, TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML)
-        self.value_count += 1
-        if self.value_count > MAX_VALUES:
-            message = f"the plan has more than {MAX_VALUES:,} values; check for nested YAML aliases"
-            raise PlanError.from_location(location, message, OptionCode.INVALID_YAML)
+        self.count(1, len(node.value) if isinstance(node.value, str) else 0, location)
         self.ancestor_ids.append(id(node))
+
+    def count(self, values: int, characters: int, location: SourceLocation) -> None:
+        """Add to the size of the expanded document, and raise PlanError if it exceeds a limit."""
+        self.value_count += values
+        self.character_count += characters
+        if self.value_count > MAX_YAML_VALUES:
+            message = TOO_MANY_VALUES_MESSAGE
+        elif self.character_count > MAX_YAML_CHARACTERS:
+            message = f"it has more than {MAX_YAML_CHARACTERS:,} characters, with aliases expanded"
+        else:
+            return
+        raise PlanError.from_location(location, message, OptionCode.INVALID_YAML)
 
     def locate(self, node: yaml.Node) -> SourceLocation:
         """Return the file and line of a YAML node, or the command-line flag that it came from."""
@@ -618,6 +562,7 @@ class _TreeBuilder:
                 )
                 continue
             key = key_node.value
+            self.count(0, len(key), key_location)
             child_field = f"{field}.{key}" if field else key
             if key in children:
                 message = f"this key is given twice, first at {children[key].location}"
@@ -632,24 +577,32 @@ class _TreeBuilder:
         """Return a mapping's entries, plus those merged with `<<` that it does not override."""
         import yaml
 
-        merged: list[tuple[yaml.Node, yaml.Node]] = []
-        own: list[tuple[yaml.Node, yaml.Node]] = []
+        entries: list[tuple[yaml.Node, yaml.Node]] = []
+        sources: list[yaml.Node] = []
         for key, value in node.value:
-            if key.tag != "tag:yaml.org,2002:merge":
-                own.append((key, value))
-                continue
-            sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
-            for source in sources:
-                if not isinstance(source, yaml.MappingNode) or id(source) in self.ancestor_ids:
-                    self.report_issue(location, field, "`<<` must refer to another mapping")
-                else:
-                    self.enter(source, location)  # The source may have merge keys too.
-                    merged += self.resolve_entries(source, field, location)
-                    self.ancestor_ids.pop()
-        if not merged:
-            return own
-        names = {key.value for key, _ in own if isinstance(key, yaml.ScalarNode)}
-        return own + [(key, value) for key, value in merged if key.value not in names]
+            if key.tag == "tag:yaml.org,2002:merge":
+                sources += value.value if isinstance(value, yaml.SequenceNode) else [value]
+            else:
+                entries.append((key, value))
+        if not sources:
+            return entries
+
+        names = {key.value for key, _ in entries if isinstance(key, yaml.ScalarNode)}
+        for source in sources:  # An earlier one takes precedence.
+            self.enter(source, location)
+            if not isinstance(source, yaml.MappingNode) or id(source) in self.ancestor_ids[:-1]:
+                self.report_issue(location, field, "`<<` must refer to another mapping")
+            else:
+                merged = self.resolve_entries(source, field, location)
+                self.count(len(merged), 0, location)
+                entries += [
+                    (key, value)
+                    for key, value in merged
+                    if not (isinstance(key, yaml.ScalarNode) and key.value in names)
+                ]
+                names.update(key.value for key, _ in merged if isinstance(key, yaml.ScalarNode))
+            self.ancestor_ids.pop()
+        return entries
 
     def build_sequence(
         self, node: yaml.SequenceNode, field: str, location: SourceLocation

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from itertools import chain
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
-import yaml
 from msgspec import Meta, Struct
 
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
@@ -24,6 +23,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
+from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
 from weaklink.harness.runner.plans.plan_loader import (
     USER_PLANS_DIR,
     list_bundled_roots,
@@ -175,11 +175,11 @@ def save_accepted(path: Path, accepted: AcceptedFile) -> None:
     document = dump_options(accepted)
     if failures := document.pop("campaign_failures", None):
         document["campaign_failures"] = failures  # They follow the keys of other formats.
-    root = yaml.representer.SafeRepresenter(sort_keys=False).represent_data(document)
-    for entry in _find_listed_mappings(root):
-        for item in _find_listed_mappings(entry):
-            item.flow_style = True
-    text = yaml.serialize(root, allow_unicode=True, width=math.inf)
+    for entry in _select_mappings(chain.from_iterable(document.values())):
+        for key, value in entry.items():
+            if isinstance(value, list) and _select_mappings(value):
+                entry[key] = list(map(FlowMapping, value))
+    text = format_yaml(document, width=math.inf)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(path, _HEADER + text.replace("${", "$${"))
@@ -187,7 +187,5 @@ def save_accepted(path: Path, accepted: AcceptedFile) -> None:
         raise UserError(f"{path}: cannot be written: {error.strerror}") from None
 
 
-def _find_listed_mappings(mapping: yaml.Node) -> Iterator[yaml.MappingNode]:
-    for _, value in mapping.value:
-        if isinstance(value, yaml.SequenceNode):
-            yield from (item for item in value.value if isinstance(item, yaml.MappingNode))
+def _select_mappings(items: Iterable[object]) -> list[dict[str, Any]]:
+    return [item for item in items if isinstance(item, dict)]

@@ -128,7 +128,7 @@ INVALID_PLANS = {
         "5 driver_options.latency out-of-range",
         "6 seed out-of-range",
     ],
-    MINIMAL_PLAN + f"title: {'x' * 1_000_000}": ["0  unreadable-file"],
+    MINIMAL_PLAN + f"title: {'x' * (8 << 20)}": ["0  unreadable-file"],
     MINIMAL_PLAN + "time_limit: 5 parsecs": ["3 time_limit invalid-value"],
     MINIMAL_PLAN + "time_limit: 9999999999999h": ["3 time_limit invalid-value"],
     MINIMAL_PLAN + "concurrency: 99999999999": ["3 concurrency out-of-range"],
@@ -242,7 +242,7 @@ def test_missing_file_is_reported(tmp_path: Path) -> None:
 
 def test_binary_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_bytes(b"\xff\xfe\x00")
-    with pytest.raises(PlanError, match="not UTF-8 text"):
+    with pytest.raises(PlanError, match="not UTF-8 or UTF-16 text"):
         load_plan(tmp_path / "x.yaml")
 
 
