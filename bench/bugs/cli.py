@@ -99,8 +99,8 @@ def run_bug_search(
             raise UserError(f"{flag}: expected at least {minimum}, got {value}")
     if not seeds and not control_runs:
         raise UserError("nothing to run: --seeds and --control-runs are both 0")
-    plans = _list_plan_names(system)
-    variants = _select_variants(_load_variants(system, plans), only)
+    plans = list_plan_names(system)
+    variants = _select_variants(load_variants(system, plans), only)
     if not only and not fuzz:
         variants = {name: bug for name, bug in variants.items() if not _is_rare(bug.variant)}
     _check_writable(results)
@@ -113,7 +113,7 @@ def run_bug_search(
         *_make_control_jobs(variants, plans, control_runs, include_baseline=not only),
     ]
     if fuzz:
-        sim_plans = tuple(map(_load_sim_plan, plans))
+        sim_plans = tuple(map(load_sim_plan, plans))
         variant_jobs = [_to_fuzz_job(job, variants, sim_plans, first_seed) for job in variant_jobs]
     if black_box:
         variant_jobs = [
@@ -139,7 +139,7 @@ def run_bug_search(
 
 def list_bugs(system: str) -> int:
     """Print a system's variants by kind, with their descriptions and plans."""
-    variants = _load_variants(system, _list_plan_names(system))
+    variants = load_variants(system, list_plan_names(system))
     name_width = max(map(len, variants))
     headings = {
         SAFETY: "safety bugs:",
@@ -218,7 +218,7 @@ class VariantJob(Struct, frozen=True):
     fuzz_seed: int | None = None  # The first seed, if the plans are generated.
 
 
-def _list_plan_names(system: str) -> tuple[str, ...]:
+def list_plan_names(system: str) -> tuple[str, ...]:
     """Return the names of a system's bundled plans, including those of recipes."""
     paths = plan_loader.find_plans_for_system(system, [plan_loader.BUNDLED_PLANS_DIR])
     names = (path.relative_to(plan_loader.BUNDLED_PLANS_DIR).with_suffix("") for path in paths)
@@ -227,7 +227,7 @@ def _list_plan_names(system: str) -> tuple[str, ...]:
     return tuple("/".join(name.parts[1:]) for name in names)
 
 
-def _load_variants(system: str, plans: Sequence[str]) -> dict[str, RegisteredVariant]:
+def load_variants(system: str, plans: Sequence[str]) -> dict[str, RegisteredVariant]:
     """Load the variants of a system, and of the recipes whose plans are all in `plans`."""
     system_variants = {
         name: RegisteredVariant(module.split(".")[-1].partition("_")[0], "system", variant)
@@ -266,7 +266,7 @@ def _make_search_jobs(
         variant = bug.variant
         if variant.kind == CORRECT or not seeds:
             continue
-        baseline_plans = tuple(_load_sim_plan(plan) for plan in variant.plans or all_plans)
+        baseline_plans = tuple(load_sim_plan(plan) for plan in variant.plans or all_plans)
         plans = tuple(
             search.inject_bug(p, bug.plan_field, name, variant.options) for p in baseline_plans
         )
@@ -301,7 +301,7 @@ def _make_control_jobs(
     runs_per_variant = math.ceil(control_runs / max(1, variant_count))
     if not control_runs:
         return
-    all_plans = tuple(map(_load_sim_plan, plans))
+    all_plans = tuple(map(load_sim_plan, plans))
     if include_baseline:
         yield VariantJob(
             BugTableRow(BASELINE_NAME, "", CORRECT, "no change", None),
@@ -310,7 +310,7 @@ def _make_control_jobs(
             runs_per_variant,
         )
     for name, bug in harmless.items():
-        variant_plans = [_load_sim_plan(plan) for plan in bug.variant.plans] or all_plans
+        variant_plans = [load_sim_plan(plan) for plan in bug.variant.plans] or all_plans
         patched_plans = tuple(
             search.inject_bug(p, bug.plan_field, name, bug.variant.options) for p in variant_plans
         )
@@ -350,7 +350,7 @@ def _to_fuzz_job(
     return replace(job, plans=tuple(base_plans), baseline_plans=(), fuzz_seed=first_seed)
 
 
-def _load_sim_plan(name: str) -> Plan:
+def load_sim_plan(name: str) -> Plan:
     return plan_loader.load_plans(
         [str(plan_loader.find_bundled_plan(name))], PlanOverrides(driver="sim")
     )[0]

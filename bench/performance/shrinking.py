@@ -59,15 +59,15 @@ def find_failing_plans(
     """
     code_hash = search.hash_sources(cli.ROOT)
     for system in SEEDED_BUG_MODULES:
-        plan_names = cli._list_plan_names(system)
-        variants = cli._load_variants(system, plan_names)
+        plan_names = cli.list_plan_names(system)
+        variants = cli.load_variants(system, plan_names)
         for job in cli._make_search_jobs(variants, plan_names, max_runs):
             name = job.row.name
             if name in only or (not only and cli._is_rare(variants[name].variant)):
                 saved_path = results / f"shrinking/{name}.yaml"
                 plan = build.load_plan(saved_path) if saved_path.exists() else None
                 if plan is None or not search.run_trial(plan, plan.seed, 0, 0).failed_check:
-                    sim_plans = list(map(cli._load_sim_plan, plan_names))
+                    sim_plans = list(map(cli.load_sim_plan, plan_names))
                     plans = cli._to_fuzz_job(job, variants, sim_plans, first_seed=0).plans
                     trial_log = search.TrialLog(
                         results / f"bugs/{system}-explored/{name}.jsonl", code_hash

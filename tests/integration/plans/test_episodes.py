@@ -95,8 +95,8 @@ def test_stopped_nodes_return_in_reverse_order_and_a_majority_serves_first() -> 
 
 def test_majority_that_waits_for_the_last_node_is_unknown_unless_the_plan_says_so() -> None:
     system = {"name": "craq", "managers": 1, "ensemble": 0}
-    targets = ({"together": ["manager", "head"]}, "tail")
-    faults = [CRASH | {"targets": target, "duration": "0s"} for target in targets]
+    first = CRASH | {"targets": {"together": ["manager", "head"]}, "duration": "0s"}
+    faults = [first, CRASH | {"targets": "tail"}]
     assert run(make_plan(*faults, system=system, rate=5))[0].exit_code == EXIT_UNKNOWN
     thresholds = {"min_ok_ops_during_faults": 0}
     assert run(make_plan(*faults, system=system, rate=20, thresholds=thresholds))[0].exit_code == 0

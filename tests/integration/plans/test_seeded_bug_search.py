@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.bugs import cli, search
-from bench.bugs.cli import _list_plan_names, _load_variants
+from bench.bugs.cli import list_plan_names, load_variants
 from bench.bugs.search import (
     SEARCHES_IF_QUICK,
     SEARCHES_IF_SLOW,
@@ -39,7 +39,7 @@ def short_plan(name: str, **fields: object) -> Plan:
 
 
 def test_search_generates_the_plans_that_its_reproduce_command_does() -> None:
-    searched = select_base_plans(list(map(cli._load_sim_plan, _list_plan_names("zookeeper"))))
+    searched = select_base_plans(list(map(cli.load_sim_plan, list_plan_names("zookeeper"))))
     fuzzed, _ = load_base_plans(["zookeeper"], PlanOverrides(driver="sim"))
     assert [plan.name for plan in searched] == [plan.name for plan in fuzzed]
 
@@ -95,7 +95,7 @@ def test_changing_seeded_bugs_invalidates_saved_trials(tmp_path: Path) -> None:
 
 def test_bug_table_names_the_system_of_each_seeded_bug() -> None:
     for system, packages in {"raft": {"raft"}, "zookeeper": {"zookeeper", "raft"}}.items():
-        assert {bug.component for bug in cli._load_variants(system, ()).values()} == packages
+        assert {bug.component for bug in cli.load_variants(system, ()).values()} == packages
 
 
 def test_early_first_hit_needs_ten_searches_and_late_one_three() -> None:
@@ -155,7 +155,7 @@ class Crashing(ToySystem):
 
 
 def test_search_for_zookeeper_bugs_includes_every_recipe_bug() -> None:
-    searched = _load_variants("zookeeper", _list_plan_names("zookeeper"))
+    searched = load_variants("zookeeper", list_plan_names("zookeeper"))
     assert workload_bugs() and workload_bugs().keys() <= searched.keys()
 
 
