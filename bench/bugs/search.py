@@ -229,6 +229,11 @@ def run_trial(plan: Plan, seed: int, search_index: int, trial_index: int) -> Bug
     return replace(trial, cpu_s=round(time.process_time() - start, 3))
 
 
+def run_seed(job: tuple[Plan, int]) -> BugTrial:
+    """Run a plan with a seed, as a trial that belongs to no search."""
+    return run_trial(*job, 0, 0)
+
+
 def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
     violations = [
         (name, check)

@@ -40,13 +40,8 @@ def make_standard_plan(name: str) -> Plan:
     )
 
 
-def _run_trial(job: tuple[Plan, int]) -> BugTrial:
-    plan, seed = job
-    return search.run_trial(plan, seed, 0, 0)
-
-
 def _run_all(runs: Sequence[tuple[Plan, int]], jobs: int) -> Iterator[tuple[int, BugTrial]]:
-    for index, _, trial in imap_unordered(_run_trial, runs, jobs):
+    for index, _, trial in imap_unordered(search.run_seed, runs, jobs):
         if isinstance(trial, InfrastructureError):
             raise trial
         yield index, trial

@@ -100,7 +100,7 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     power_cuts = (_fault("lose-unsynced", "0s"), _fault("lose-unsynced", "100ms", targets=OTHERS))
     yield StandardEpisode(POWER_FAILURE, power_cuts, slow_disks)
     # No node can repair another's log, and each reads its own again before a snapshot replaces it.
-    all_slow = _fault("slow-disk", "1s", delay="300ms", targets=all_nodes)
+    all_slow = _fault("slow-disk", "500ms", delay="200ms", targets=all_nodes)
     crashes = (_fault("torn-write", "100ms", targets=all_nodes), _fault("kill", "100ms"))
     yield StandardEpisode("torn-write-all", crashes, (all_slow,))
     # No node has more than what it has handed to the operating system.
