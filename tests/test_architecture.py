@@ -88,6 +88,7 @@ IO_BOUNDARY = (
     "weaklink.harness.runner.driving",
     "weaklink.harness.runner.run",
     "weaklink.harness.runner.saving",
+    "weaklink.harness.runner.publishing.github_api",
     "weaklink.harness.runner.publishing.web_browser",
     "weaklink.harness.search.campaign",
     "weaklink.apps.sweep.scenario.browser_prompt",

@@ -15,7 +15,7 @@ concurrency:  # A new run for a branch cancels the one that it supersedes.
   cancel-in-progress: true
 jobs:
   shards:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
@@ -29,7 +29,7 @@ jobs:
     env:
       PYTEST_FLAGS: --record-durations
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: ./.github/actions/install
       - run: make real PART=apps/tests SHARD=${{ matrix.shard }}/12
         timeout-minutes: 70  # Add a shard when one comes close to this.
@@ -41,7 +41,7 @@ jobs:
         with: {name: "shard-${{ matrix.shard }}"}
   # The test suite never pulls an image. This job runs the Compose examples with the official ones.
   compose:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     strategy:
       fail-fast: false
@@ -52,8 +52,8 @@ jobs:
     defaults:
       run: {working-directory: "apps/docs/examples/${{ matrix.example }}"}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq nftables iptables
       - run: pip install "${GITHUB_WORKSPACE}[compose,redis]"
@@ -66,5 +66,5 @@ jobs:
           ${{ matrix.bug }} weaklink run plan.yaml || status=$?
           test "$status" = 1
       - if: failure()
-        uses: actions/upload-artifact@v4
-        with: {name: "results-${{ matrix.example }}", path: "apps/docs/examples/${{ matrix.example }}/results/"}
+        uses: actions/upload-artifact@v6
+        with: {name: "results-${{ matrix.example }}", path: "apps/docs/examples/${{ matrix.example }}/results/", retention-days: 7}

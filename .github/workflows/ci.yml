@@ -8,7 +8,7 @@ concurrency:  # A new run for a branch cancels the one that it supersedes.
   cancel-in-progress: true
 jobs:
   gate:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
       # .ci/install needs root and Debian's package names.
@@ -16,7 +16,7 @@ jobs:
       # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

@@ -10,7 +10,7 @@ env:
 jobs:
   search:
     name: ${{ matrix.name }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 150
     strategy:
       fail-fast: false
@@ -23,12 +23,14 @@ jobs:
           # Live plans run one at a time, and the search passes only if all of them ran.
           - {name: chaos-live, arguments: chaos $PLANS --driver live --max-time 100m}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: make .venv/ready
+      - name: Allow unprivileged user namespaces
+        run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
       - name: Restore previous results, whose failures are retried first
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: results
           key: night-${{ github.run_id }}-${{ github.run_attempt }}
@@ -36,26 +38,24 @@ jobs:
       - name: Search for bugs
         timeout-minutes: 120  # If the search hangs, this leaves time for the remaining steps.
         run: .venv/bin/weaklink ${{ matrix.arguments }} --junit-xml results/junit.xml
-      - name: Upload the results for the report
+      - name: Select the results for the report
         if: always()
-        uses: actions/upload-artifact@v4
+        run: .venv/bin/weaklink export upload/search-${{ matrix.name }}
+      - if: always()
+        uses: actions/upload-artifact@v6
         with:
           name: search-${{ matrix.name }}
+          path: upload
           overwrite: true  # When the job is run again.
           if-no-files-found: error
-          path: |
-            results
-            !results/current
-            !results/latest
-            !results/*/latest
-            !results/*/*/*/data*
+          retention-days: 3
   # The live experiments compare timings, so nothing else may run on their machine.
   claims:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: make .venv/ready-dev
       - name: Measure the claims of the lectures and papers
@@ -67,7 +67,7 @@ jobs:
         run: .venv/bin/weaklink run plans/experiments --results-dir results/claims/runs
       - name: Upload the table, claims.md, with its plots
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: claims-${{ github.run_attempt }}
           if-no-files-found: error
@@ -77,22 +77,23 @@ jobs:
             !results/claims/runs/latest
             !results/claims/runs/*/latest
             !results/claims/runs/*/*/*/data*
+          retention-days: 7
   scoreboard:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
       # The plans install their own servers, except Galera, which comes from Debian 12.
       image: python:3.11-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: .ci/install
       - run: make .venv/ready-dev
       - name: Reproduce each of Jepsen's findings, and run its control
         timeout-minutes: 90
         run: .venv/bin/python -m bench.findings.scoreboard verify
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: scoreboard-${{ github.run_attempt }}
           if-no-files-found: error
@@ -102,36 +103,40 @@ jobs:
             !results/scoreboard/*/latest
             !results/scoreboard/*/*/latest
             !results/scoreboard/*/*/*/*/data*
+          retention-days: 7
   tests:
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      # With everything installed, a test that is skipped fails the job.
+      image: python:3.11-bookworm
+      options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with: {python-version: "3.11"}
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/install
       - run: make night BUDGET=60m
       - if: failure()
-        uses: actions/upload-artifact@v4
-        with: {name: "tests-${{ github.run_attempt }}", path: results/}
+        uses: ./.github/actions/keep-results
+        with: {name: tests}
   # The verdict on the night. It names every job, so that one which uploaded nothing is noticed.
   report:
     needs: [search, claims, scoreboard, tests]
     if: always()
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: make .venv/ready
       - name: Restore previous results
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: results
           key: night-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: night-
-      - uses: actions/download-artifact@v4
-        with: {pattern: search-*, path: jobs}
+      - uses: actions/download-artifact@v7
+        with: {pattern: search-*, path: jobs, merge-multiple: true}
       - name: Merge the results
         if: always()
         run: >-
@@ -147,14 +152,15 @@ jobs:
         run: .venv/bin/weaklink github
       - name: Upload the triage page, index.html, with its plots and reports
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: night-${{ github.run_attempt }}
           if-no-files-found: error
           path: results
+          retention-days: 7
       - name: Save the results for the next run
         if: hashFiles('results/index.html') != '' && always()  # Never hide them with an empty cache.
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: results
           key: night-${{ github.run_id }}-${{ github.run_attempt }}

@@ -10,7 +10,7 @@ concurrency:  # A new run for a branch cancels the one that it supersedes.
   cancel-in-progress: true
 jobs:
   shards:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
@@ -24,7 +24,7 @@ jobs:
     env:
       PYTEST_FLAGS: --record-durations
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: ./.github/actions/install
       - run: make real PART=tests SHARD=${{ matrix.shard }}/6
         timeout-minutes: 70  # Add a shard when one comes close to this.
@@ -35,7 +35,7 @@ jobs:
         uses: ./.github/actions/keep-results
         with: {name: "shard-${{ matrix.shard }}"}
   python:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
@@ -47,7 +47,7 @@ jobs:
       # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: ./.github/actions/install
       - run: make test
       - run: make test-slow
@@ -56,11 +56,11 @@ jobs:
         with: {name: "python-${{ matrix.python }}"}
   # Tests that are marked `linux` are skipped. These runners cannot run a container engine.
   macos:
-    runs-on: macos-latest
+    runs-on: macos-15
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.13"}
       - run: make demo
       - name: The checker finds the violation in a recorded history
@@ -73,10 +73,10 @@ jobs:
         uses: ./.github/actions/keep-results
         with: {name: macos}
   docs:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: make docs

@@ -15,7 +15,7 @@ concurrency:  # A new run for a branch cancels the one that it supersedes.
   cancel-in-progress: true
 jobs:
   tests:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
       # .ci/install needs root and Debian's package names.
@@ -23,11 +23,11 @@ jobs:
       # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: ./.github/actions/install
       - name: Restore the kernel
         id: kernel
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: ~/.cache/weaklink/kernels
           key: kernel-${{ hashFiles('harness/drivers/vm/kernel/**', 'harness/drivers/vm/kernel_*.py', 'harness/drivers/vm/linux_source.py') }}
@@ -39,7 +39,7 @@ jobs:
           grep -q 'yes  driver: vm' "$RUNNER_TEMP/doctor.txt"
       - name: Save the kernel, even if a test fails later
         if: steps.kernel.outputs.cache-hit != 'true'
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: ~/.cache/weaklink/kernels
           key: ${{ steps.kernel.outputs.cache-primary-key }}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 import shlex
 import traceback
@@ -18,6 +19,7 @@ LOGGER = logging.getLogger("weaklink")
 COMMAND_LOGGER = LOGGER.getChild("commands")
 
 _URL_PASSWORD = re.compile(r"(://[^/:@\s]*:)[^/\s]+@")
+_COMMAND_AT_LINE_START = re.compile(r"^([^\S\n]*):(?=:.*::)", re.MULTILINE)
 _redactors: list[Callable[[str], str]] = []
 _quiet = False
 _verbose = False
@@ -28,11 +30,22 @@ class _PrintableFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a log record, escaping characters that are not printable."""
-        return _escape_unprintable(super().format(record))
+        return escape_workflow_commands(_escape_unprintable(super().format(record)))
 
 
 def _escape_unprintable(text: str) -> str:
     return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
+
+
+def escape_workflow_commands(text: str) -> str:
+    """Insert a space into whatever GitHub Actions would execute instead of showing it.
+
+    The runner obeys `::name::` after leading white space, and `##[name]` anywhere in a line of
+    either stream (actions/runner, ActionCommand.cs). Other environments get the text unchanged.
+    """
+    if os.environ.get("GITHUB_ACTIONS") != "true":
+        return text
+    return _COMMAND_AT_LINE_START.sub(r"\1: ", text).replace("##[", "## [")
 
 
 def log_to_stderr(level: int) -> None:
@@ -74,7 +87,8 @@ def log_warning(text: str) -> None:
 
     The text may come from untrusted files, so its control characters are escaped.
     """
-    LOGGER.warning("%s", "\n".join(map(_escape_unprintable, text.split("\n"))))
+    printable = "\n".join(map(_escape_unprintable, text.split("\n")))
+    LOGGER.warning("%s", escape_workflow_commands(printable))
 
 
 def log_command(host: str, command: Sequence[str]) -> None:

@@ -23,6 +23,7 @@ COMMANDS = ExtensionPoint[click.Command](
         "chaos": "weaklink.harness.cli.definitions.searching:chaos",
         "check": "weaklink.harness.cli.definitions.inspecting:check",
         "doctor": "weaklink.harness.cli.definitions.setting_up:doctor",
+        "export": "weaklink.harness.cli.definitions.inspecting:export",
         "fuzz": "weaklink.harness.cli.definitions.searching:fuzz",
         "github": "weaklink.harness.cli.definitions.inspecting:github",
         "list": "weaklink.harness.cli.definitions.inspecting:list_command",

@@ -18,6 +18,7 @@ NON_SIMULATING_COMMANDS = frozenset(
         "accept",
         "check",
         "doctor",
+        "export",
         "github",
         "list",
         "maelstrom",

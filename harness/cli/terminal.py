@@ -16,7 +16,7 @@ import click
 import msgspec
 
 from weaklink.harness.base.errors import PlanWarning, format_user_code_location, truncate_middle
-from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.log import escape_workflow_commands, is_quiet
 from weaklink.harness.history.formatting import strip_control_chars
 
 HISTORY_LENGTH = 1000
@@ -27,12 +27,18 @@ _json_stream: TextIO | None = None  # The original standard output, while it is 
 def echo(text: str, *, err: bool = False, color: str = "") -> None:
     """Print text without control characters, and its first line in `color`.
 
-    The text may come from untrusted files, so it must not be able to control the terminal.
+    The text may come from untrusted files, so it must not be able to control the terminal,
+    or the runner of a CI job.
     """
-    first, *rest = strip_control_chars(text).split("\n")
+    first, *rest = escape_workflow_commands(strip_control_chars(text)).split("\n")
     if color:
         first = click.style(first, fg=color, bold=True)
     click.echo("\n".join([first, *rest]), err=err)
+
+
+def echo_workflow_command(command: str) -> None:
+    """Print a command for GitHub Actions, which `echo` would turn into text."""
+    click.echo(strip_control_chars(command))
 
 
 @contextlib.contextmanager
@@ -64,7 +70,8 @@ def echo_json(value: Any) -> None:
     text = msgspec.json.encode(value).decode()
     if not text.isprintable():
         text = "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)
-    click.echo(text, file=_json_stream)
+    # GitHub Actions would take "##[" for a command.
+    click.echo(text.replace("##[", "##\\u005b"), file=_json_stream)
 
 
 @contextlib.contextmanager
@@ -129,7 +136,7 @@ class ShellTerminal:
 
     def write_line(self, text: str) -> None:
         """Print text, above the prompt if the user is typing a line."""
-        text = strip_control_chars(text)
+        text = escape_workflow_commands(strip_control_chars(text))
         with self._lock:
             if self._prompt is None:
                 click.echo(text)

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report import failure_report
 from weaklink.harness.report.evidence import describe_gap_counts
 from weaklink.harness.report.html.index_page import format_triage_title
@@ -23,6 +24,8 @@ from weaklink.harness.store.acceptance_history import AcceptanceStatus
 from weaklink.harness.store.job_status import JobStatus
 from weaklink.harness.store.triage import (
     ACTIVE_STATES,
+    NEW,
+    REGRESSED,
     TOLERATED_STATES,
     FailureGroup,
     TriageReport,
@@ -33,6 +36,7 @@ from weaklink.harness.store.triage import (
 MAX_DETAILED_GROUPS = 10
 MAX_LISTED_GROUPS = 30
 MAX_SESSIONS = 7
+MAX_ANNOTATIONS = 10  # The runner keeps this many errors of a step (ExecutionContext.cs).
 MAX_TITLE_CHARS = 200  # GitHub's limit for an issue is 256.
 MAX_BODY_CHARS = 60_000  # GitHub's limit is 65,536.
 
@@ -66,17 +70,23 @@ def select_active_groups(triage: TriageReport) -> list[FailureGroup]:
 def format_job_summary(
     triage: TriageReport, links: GitHubLinks, notes: list[str], job: JobStatus | None = None
 ) -> str:
-    """Format the job summary as Markdown: the failure groups, then a table of recent sessions.
+    """Format the job summary as Markdown: the current failures, what is missing, and the past.
 
     If `job` has no results, the summary says only that. Otherwise `triage` must have a session.
     """
     parts = [f"## {format_triage_title(triage, job)}"]
-    if job:
-        parts += map(escape_markdown, job.notes)
-        if not job.has_results:
-            return "\n\n".join(parts) + "\n"
+    job_notes = [escape_markdown(note) for note in job.notes] if job else []
+    if job and not job.has_results:
+        return "\n\n".join(parts + job_notes) + "\n"
+
+    detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
+    for group in detailed:
+        parts += _format_group_details(group, links)
 
     notes = [*notes, *describe_gap_counts(triage.sessions[-1].gaps)]
+    if detailed and (job_notes or notes):
+        parts.append("### Notes")
+    parts += job_notes
     parts += [f"> {escape_markdown(note)}" for note in notes]
     for name, gaps in triage.search_gaps.items():
         text = "\n".join(line for gap in gaps for line in gap.format_lines())
@@ -90,9 +100,6 @@ def format_job_summary(
     for entry in triage.obsolete_acceptances[:MAX_LISTED_GROUPS]:
         parts += [escape_markdown(entry.advice), format_code_block(entry.signature)]
 
-    detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
-    for group in detailed:
-        parts += _format_group_details(group, links)
     if others := triage.groups[len(detailed) :]:
         lines = [
             f"- **{group.state.capitalize()}:** {escape_markdown(group.summary)}. "
@@ -157,7 +164,29 @@ def _format_image(group: FailureGroup, links: GitHubLinks) -> list[str]:
     return [f"![A plot of the failure]({url})"] if url else []
 
 
-def format_annotation(group: FailureGroup) -> str:
+def format_annotations(triage: TriageReport, job: JobStatus) -> list[str]:
+    """Format the workflow commands that annotate a job, with the new failures first.
+
+    One error sums up the rest, so that GitHub drops none of them.
+    """
+    groups = []
+    obsolete = []
+    if job.has_results:
+        groups = [group for group in triage.groups if group.state in (NEW, REGRESSED)]
+        obsolete = list(map(_format_obsolete_annotation, triage.obsolete_acceptances))
+    groups.sort(key=lambda group: group.exit_code != EXIT_FAILED)
+    shown = groups[: MAX_ANNOTATIONS - 1]
+    annotations = list(map(_format_annotation, shown))
+
+    notes = job.notes
+    if omitted := len(groups) - len(shown):
+        notes.insert(0, f"The summary lists {pluralize(omitted, 'more new failure')}.")
+    if notes:
+        annotations.append("::error::" + _percent_encode("\n".join(notes), "%\r\n"))
+    return annotations + obsolete
+
+
+def _format_annotation(group: FailureGroup) -> str:
     """Format the workflow command that makes GitHub Actions annotate a failure group.
 
     The annotation is an error, or a warning if the runs reached no verdict.
@@ -171,7 +200,7 @@ def format_annotation(group: FailureGroup) -> str:
     )
 
 
-def format_obsolete_annotation(entry: AcceptanceStatus) -> str:
+def _format_obsolete_annotation(entry: AcceptanceStatus) -> str:
     """Format the workflow command that warns of an obsolete acceptance, even in a green job."""
     message = _percent_encode(f"{entry.advice}\n{entry.signature}", "%\r\n")
     return f"::warning title=Obsolete acceptance::{message}"

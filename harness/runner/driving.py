@@ -166,6 +166,8 @@ def run_and_record(
     Secrets are redacted, and the history so far is saved even if the driver raises an exception.
     """
     secrets = SecretRedactor(plan)
+    if run_dir and secrets:
+        run_dir.mark_unredacted()
     try:
         if test.driver.kind is DriverKind.VM:
             from weaklink.harness.runner.vm.guest_run import drive_in_guest
@@ -209,18 +211,23 @@ def drive_and_record(
     log = run_dir.log if run_dir else None
     interpreter = test.build_interpreter(recorder, log)
 
+    def add_secret(value: str) -> None:
+        had_secrets = bool(secrets)
+        secrets.add_captured(value)
+        if run_dir and secrets and not had_secrets:
+            run_dir.mark_unredacted()
+
     try:
         with ExitStack() as stack:
             stack.enter_context(redacting(secrets.redact))
-            stack.enter_context(subscribe_to_secrets(secrets.add_captured))
+            stack.enter_context(subscribe_to_secrets(add_secret))
             stack.callback(lambda: recorder.redact_again() if secrets else None)
             driver_result = secrets.redact(
                 _drive_test(test, interpreter, run_dir, recorder.ops, on_status)
             )
     finally:
         if run_dir:
-            secrets.redact_files(run_dir.iter_node_written_files())
-            secrets.redact_file_names(run_dir.path)
+            run_dir.redact(secrets)
     alarm = test.online_checker.alarm if test.online_checker else None
     return DrivenRun(recorder.ops, driver_result, alarm)
 

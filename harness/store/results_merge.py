@@ -7,9 +7,8 @@ Their directories are untrusted, so no link out of them is followed.
 from __future__ import annotations
 
 import filecmp
-import os
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -22,9 +21,11 @@ from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     PLAN_FILE,
     format_directory_name,
+    iter_shareable_files,
     open_atomic,
     safe_read_bytes,
     safe_read_json,
+    walk_files,
     write_atomic,
 )
 from weaklink.harness.store.triage import FAILURES_FILE, MAX_EXAMPLES, FailureRecord
@@ -68,7 +69,7 @@ def copy_sweep_reports(job_dirs: Sequence[Path], results_dir: Path) -> None:
     """
     changed = {}
     for job_dir in job_dirs:
-        for path in _walk_files(job_dir / SWEEPS_DIRECTORY):
+        for path in walk_files(job_dir / SWEEPS_DIRECTORY):
             relative_path = path.relative_to(job_dir)
             if not _have_same_content(path, results_dir / relative_path):
                 changed[relative_path] = path
@@ -87,7 +88,7 @@ def _copy_runs(job_dir: Path, results_dir: Path) -> dict[str, str]:
         name = _choose_run_name(run_dir, started, results_dir / plan)
         if name != run_dir.name:
             renamed[f"{plan}/{run_dir.name}"] = f"{plan}/{name}"
-        for path in _walk_files(run_dir):
+        for path in iter_shareable_files(run_dir):
             target = _prepare_target(results_dir, Path(plan, name, path.relative_to(run_dir)))
             # An earlier merge may have got a truncated copy of the same file.
             if not target.exists() or target.stat().st_size < path.stat().st_size:
@@ -131,16 +132,6 @@ def _merge_records(merged: FailureRecord, added: FailureRecord) -> FailureRecord
         link=merged.link or added.link,
         examples=list(examples.values())[:MAX_EXAMPLES],
     )
-
-
-def _walk_files(directory: Path) -> Iterator[Path]:
-    if directory.is_symlink():
-        return
-    for parent, _, names in os.walk(directory):
-        for name in names:
-            path = Path(parent, name)
-            if path.is_file() and not path.is_symlink():
-                yield path
 
 
 def _have_same_content(first: Path, second: Path) -> bool:

@@ -36,6 +36,7 @@ from weaklink.harness.plan.migration import (
     find_format_comment,
 )
 from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.store.file_ownership import (
@@ -57,6 +58,7 @@ FAILURE_REPORT_FILE = "failure.md"
 FAILURE_JSON_FILE = "failure.json"
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 GUEST_RECORDING_FILE = "guest.json.gz"  # The inputs of a run of the driver `vm`.
+UNREDACTED_FILE = "unredacted"  # Exists while the files of a run may hold secrets.
 BUNDLE_FILE = "bundle.zip"  # The bundle from which a run was unpacked.
 
 # Size limits for reading a run's files. Decoding may take twenty times as much memory.
@@ -206,14 +208,30 @@ class RunDirectory:
             update_symlink(self.path.parent / "latest", self.path.name)
             update_symlink(results_dir / "latest", f"{self.path.parent.name}/{self.path.name}")
 
+    def mark_unredacted(self) -> None:
+        """Keep the run's files from being exported or merged, until `redact` has finished.
+
+        Nothing can be redacted once the controller is killed, so the mark has to come first.
+        """
+        with self._recording_write_errors(UNREDACTED_FILE):
+            (self.path / UNREDACTED_FILE).touch()
+
+    def redact(self, secrets: SecretRedactor) -> None:
+        """Redact the contents and the names of the files that the nodes may have written."""
+        secrets.redact_files(self.iter_node_written_files())
+        secrets.redact_file_names(self.path)
+        with self._recording_write_errors(UNREDACTED_FILE):
+            (self.path / UNREDACTED_FILE).unlink(missing_ok=True)
+
     def iter_node_written_files(self) -> Iterator[Path]:
         """Yield the run's files that may contain the nodes' input or output.
 
-        These are all files except history.jsonl and plan.yaml.
+        These are all files except history.jsonl, plan.yaml and the mark of `mark_unredacted`.
         """
+        own_files = [self.path / name for name in (HISTORY_FILE, PLAN_FILE, UNREDACTED_FILE)]
         for directory, _, names in os.walk(self.path):
             for path in (Path(directory, name) for name in names):
-                if path not in (self.path / HISTORY_FILE, self.path / PLAN_FILE):
+                if path not in own_files:
                     yield path
 
     def delete_node_data(self) -> None:
@@ -493,6 +511,25 @@ def load_log(path: Path) -> list[Any]:
         except JSON_DECODE_ERRORS as error:
             raise json_decode_error(error, line, SourceLocation(str(path), number)) from None
     raise HistoryError(f"{path}: not valid JSON Lines", path=str(path))
+
+
+def iter_shareable_files(run_dir: Path) -> Iterator[Path]:
+    """Yield a run's files, but only its plan and results if it was killed before the redaction."""
+    is_redacted = not os.path.lexists(run_dir / UNREDACTED_FILE)
+    for path in walk_files(run_dir):
+        if is_redacted or path in (run_dir / PLAN_FILE, run_dir / RESULTS_FILE):
+            yield path
+
+
+def walk_files(directory: Path) -> Iterator[Path]:
+    """Yield the regular files below a directory, without following links."""
+    if directory.is_symlink():
+        return
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            path = Path(parent, name)
+            if path.is_file() and not path.is_symlink():
+                yield path
 
 
 def discard_run(run_dir: RunDirectory) -> None:

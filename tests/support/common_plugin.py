@@ -57,8 +57,8 @@ if not are_kernels_compiled():
 os.environ["WEAKLINK_PLOT"] = "no"
 # A test that would build the guest's kernel fails at once, and downloads nothing.
 os.environ["WEAKLINK_VM_KERNEL_SOURCE"] = "/tests-never-build-the-kernel"
-# These change what commands save.
-for variable in ("GITHUB_RUN_ID", "GITHUB_RUN_ATTEMPT", "WEAKLINK_SESSION"):
+# These change what commands save or print.
+for variable in ("GITHUB_ACTIONS", "GITHUB_RUN_ID", "GITHUB_RUN_ATTEMPT", "WEAKLINK_SESSION"):
     os.environ.pop(variable, None)
 
 

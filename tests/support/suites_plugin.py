@@ -22,8 +22,7 @@ import pytest
 # that is marked `real` in the slow suite.
 SUITES = ("slow", "real", "quick")
 END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/", "apps/tests/integration/")
-# The marks of a case that is left to `make night` and `make real`. It must need no database,
-# because the nightly workflow installs none.
+# The marks of a case that is left to `make night` and `make real`.
 NIGHT_ONLY = (pytest.mark.real, pytest.mark.nightly)
 
 

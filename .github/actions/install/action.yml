@@ -6,12 +6,12 @@ runs:
   using: composite
   steps:
     # For the examples in JavaScript and Go, and for json-server. The image has neither.
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v6
       with: {node-version: "22"}
-    - uses: actions/setup-go@v5
+    - uses: actions/setup-go@v6
       with: {go-version: stable, cache: false}
     # .ci/install uses it to install Compose and MongoDB.
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
     - name: Trust the checkout, which belongs to the runner's user
       shell: bash

@@ -10,7 +10,8 @@ runs:
       run: |
         shopt -s nullglob
         tar czf results.tar.gz --exclude 'data*' results "${TMPDIR:-/tmp}"/pytest-of-* || true
-    - uses: actions/upload-artifact@v4
+    - uses: actions/upload-artifact@v6
       with:
         name: ${{ inputs.name }}-${{ github.run_attempt }}
         path: results.tar.gz
+        retention-days: 7

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.cli.terminal import echo
+from weaklink.harness.cli.terminal import echo, echo_workflow_command
 from weaklink.harness.runner.publishing.github_publishing import publish_results
 
 
@@ -17,8 +17,10 @@ def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bo
         file_issues=file_issues,
         on_filed=lambda group, url: echo(f"filed {url}: {group.summary}"),
     )
-    for text in publication.output:
-        echo(text)
+    if publication.summary:
+        echo(publication.summary)
+    for annotation in publication.annotations:
+        echo_workflow_command(annotation)
     for message in publication.errors:
         echo(message, err=True)
     if publication.errors:

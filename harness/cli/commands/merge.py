@@ -1,4 +1,4 @@
-"""`weaklink merge`: combine the results of several jobs or shards."""
+"""`weaklink export` and `weaklink merge`: combine the results of several jobs or shards."""
 
 from __future__ import annotations
 
@@ -6,11 +6,20 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.runner.publishing.merging import merge_jobs
+from weaklink.harness.store.results_export import export_results
 from weaklink.harness.store.triage import ACTIVE_STATES
+
+
+def export_job_results(results_dir: Path, destination: Path) -> int:
+    """Copy the results that a job should upload, and return the exit code."""
+    count = export_results(results_dir, destination)
+    echo(f"copied {pluralize(count, 'file')} to {destination}")
+    return EXIT_OK
 
 
 def merge_results(job_dirs: Sequence[Path], job_results: Sequence[str], results_dir: Path) -> int:

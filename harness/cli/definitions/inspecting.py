@@ -246,6 +246,20 @@ def report(run: str, open_: bool, at: str | None, results_dir: Path) -> int:
     return commands.regenerate_report(run, results_dir, time)
 
 
+@define_command("weaklink export upload/shard-1")
+@argument("directory", metavar="DIRECTORY", help="A new directory for the copy.")
+@results_dir_option
+def export(directory: str, results_dir: Path) -> int:
+    """Copy the results that a CI job should upload for `merge`.
+
+    The copy omits the nodes' disks, the runs of earlier nights, and the files of any run that was
+    killed before its secrets were redacted. Its file names are valid in a GitHub artifact.
+    """
+    from weaklink.harness.cli.commands.merge import export_job_results
+
+    return export_job_results(results_dir, Path(directory))
+
+
 @define_command(
     "weaklink merge jobs/shard-1 jobs/shard-2 jobs/shard-3",
     "weaklink merge jobs/fuzz jobs/chaos --job-result unit-tests=success",

@@ -19,7 +19,13 @@ from weaklink.harness.base import hash_seed
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.interpreter import tune_interpreter
-from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
+from weaklink.harness.base.log import (
+    LOGGER,
+    escape_workflow_commands,
+    is_quiet,
+    log_to_stderr,
+    set_quiet,
+)
 from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.formatting import strip_control_chars
@@ -282,6 +288,6 @@ def serve_tasks(fn: Callable[[Any], Any], pipe: Any, idle_timeout_s: float | Non
             is_reused = True
     except KeyboardInterrupt as interrupt:
         for note in getattr(interrupt, "__notes__", ()):  # The notes say what was saved.
-            sys.stderr.write(f"{strip_control_chars(note)}\n")
+            sys.stderr.write(f"{escape_workflow_commands(strip_control_chars(note))}\n")
     except (EOFError, BrokenPipeError):
         return

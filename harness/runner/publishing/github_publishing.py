@@ -6,25 +6,23 @@ import base64
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-import httpx
 from msgspec import Struct
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.report import github as text, junit
 from weaklink.harness.report.github import GitHubLinks
+from weaklink.harness.runner.publishing.github_api import GitHubClient
 from weaklink.harness.runner.publishing.reports import note_skipped_runs, write_index
 from weaklink.harness.store import failure_db
 from weaklink.harness.store.job_status import JobStatus, load_job_status
 from weaklink.harness.store.run_directory import safe_read_bytes
-from weaklink.harness.store.triage import NEW, REGRESSED, FailureGroup, load_triage
+from weaklink.harness.store.triage import REGRESSED, FailureGroup, load_triage
 
 MAX_NEW_ISSUES = 5  # Per session, because one bug can have many signatures.
 MAX_ISSUE_PAGES = 20  # Limits the search of open issues.
@@ -39,12 +37,14 @@ class Publication(Struct, frozen=True):
     """What remains to be shown after publishing.
 
     Attributes:
-        output: The annotations in GitHub Actions, and the summary elsewhere.
+        summary: The summary, unless it was written for GitHub Actions.
+        annotations: The workflow commands that annotate the job in GitHub Actions.
         errors: The requests to GitHub that failed. The summary is complete regardless.
         job: Whether the job's searches ran and finished.
     """
 
-    output: Sequence[str]
+    summary: str
+    annotations: Sequence[str]
     errors: Sequence[str]
     job: JobStatus
 
@@ -65,7 +65,7 @@ def publish_results(
     """
     triage = load_triage(results_dir)
     note_skipped_runs(results_dir)
-    in_actions = "GITHUB_STEP_SUMMARY" in os.environ
+    in_actions = bool(os.environ.get("GITHUB_STEP_SUMMARY"))
     job = load_job_status(results_dir, triage.sessions)
     if not (triage.sessions or job.unfinished or job.merged_jobs or in_actions):
         raise UserError(f"{results_dir}: no saved runs were found")
@@ -75,7 +75,7 @@ def publish_results(
     links = _links_from_environment()
     errors = []
     if job.has_results and (upload_images or file_issues):
-        with closing(_GitHubClient()) as client:
+        with closing(GitHubClient()) as client:
             try:
                 if upload_images:
                     detailed = text.select_active_groups(triage)[: text.MAX_DETAILED_GROUPS]
@@ -83,9 +83,7 @@ def publish_results(
                         links, image_urls=_upload_images(detailed, results_dir, client, links)
                     )
             except InfrastructureError as error:
-                errors.append(
-                    f"Could not upload the plots, which requires `contents: write`: {error}"
-                )
+                errors.append(f"Could not upload the plots: {error}")
             try:
                 if file_issues:
                     for signature, url in _file_issues(
@@ -93,26 +91,15 @@ def publish_results(
                     ):
                         failure_db.save_issue_link(results_dir, signature, url)
             except InfrastructureError as error:
-                errors.append(f"Could not file issues, which requires `issues: write`: {error}")
+                errors.append(f"Could not file issues: {error}")
         triage = load_triage(results_dir)
 
     write_index(results_dir, job)  # To add the issues, and because a killed search wrote none.
     summary = text.format_job_summary(triage, links, errors, job)
-    output = []
-    if path := os.environ.get("GITHUB_STEP_SUMMARY"):
-        _append_job_summary(path, summary)
-    else:
-        output.append(summary)
-    if in_actions:
-        output += [f"::error::{sanitize_line(note)}" for note in job.notes]
-    if in_actions and job.has_results:
-        output += [
-            text.format_annotation(group)
-            for group in triage.groups
-            if group.state in (NEW, REGRESSED)
-        ]
-        output += map(text.format_obsolete_annotation, triage.obsolete_acceptances)
-    return Publication(output, errors, job)
+    if not in_actions:
+        return Publication(summary, [], errors, job)
+    _append_job_summary(os.environ["GITHUB_STEP_SUMMARY"], summary)
+    return Publication("", text.format_annotations(triage, job), errors, job)
 
 
 def _replace_cached_junit_reports(results_dir: Path, job: JobStatus) -> None:
@@ -141,55 +128,8 @@ def _append_job_summary(path: str, summary: str) -> None:
         raise UserError(f"{path}: the summary cannot be written: {error.strerror}") from None
 
 
-class _GitHubClient:
-    """A client for the job's repository in GitHub's REST API.
-
-    The constructor raises UserError unless GITHUB_REPOSITORY and GITHUB_TOKEN are set.
-    """
-
-    def __init__(self) -> None:
-        for name in ("GITHUB_REPOSITORY", "GITHUB_TOKEN"):
-            if not os.environ.get(name):
-                message = f"--upload-images and --issues need the environment variable {name}"
-                raise UserError(f"{message}: see docs/how-to/github-actions.md")
-        api_url = os.environ.get("GITHUB_API_URL", "https://api.github.com")
-        self._http = httpx.Client(
-            base_url=f"{api_url}/repos/{os.environ['GITHUB_REPOSITORY']}/",
-            headers={
-                "Authorization": f"Bearer {os.environ['GITHUB_TOKEN']}",
-                "Accept": "application/vnd.github+json",
-            },
-            timeout=60,
-        )
-
-    def request(self, path: str, **body: Any) -> Any:
-        """Call the GitHub REST API at `path`, and return the decoded JSON response.
-
-        Keyword arguments are sent as the JSON body of a POST request. Without any, the request is a
-        GET.
-
-        Raises:
-            InfrastructureError: If the request fails.
-        """
-        try:
-            response = self._http.request("POST" if body else "GET", path, json=body or None)
-            if response.is_success:
-                return response.json()
-        except (httpx.HTTPError, ValueError) as error:
-            raise InfrastructureError(
-                f"the request to GitHub failed: {error}", code=ErrorCode.GITHUB_REQUEST_FAILED
-            ) from None
-        raise InfrastructureError(
-            f"GitHub returned {response.status_code}: {response.text[:200]}",
-            code=ErrorCode.GITHUB_REQUEST_FAILED,
-        )
-
-    def close(self) -> None:
-        self._http.close()
-
-
 def _upload_images(
-    groups: Sequence[FailureGroup], results_dir: Path, client: _GitHubClient, links: GitHubLinks
+    groups: Sequence[FailureGroup], results_dir: Path, client: GitHubClient, links: GitHubLinks
 ) -> dict[str, str]:
     """Upload the plot of each failure group, and return the URLs by signature.
 
@@ -211,7 +151,8 @@ def _upload_images(
     message = f"Plots of the failures that Weaklink found\n\n{links.run_url}"
     tree_sha = client.request("git/trees", tree=tree)["sha"]
     commit = client.request("git/commits", message=message, tree=tree_sha, parents=[])["sha"]
-    client.request("git/refs", ref=f"refs/weaklink/{commit}", sha=commit)
+    find_ref = partial(client.request, f"git/matching-refs/weaklink/{commit}")
+    client.request("git/refs", find_applied=find_ref, ref=f"refs/weaklink/{commit}", sha=commit)
     return {
         signature: f"{links.repository_url}/blob/{commit}/{file}?raw=true"
         for signature, file in file_names.items()
@@ -235,7 +176,7 @@ def _read_png(path: Path | None, results_dir: Path) -> bytes:
 
 def _file_issues(
     groups: Sequence[FailureGroup],
-    client: _GitHubClient,
+    client: GitHubClient,
     links: GitHubLinks,
     on_filed: OnIssueFiled,
 ) -> Iterator[tuple[str, str]]:
@@ -259,12 +200,25 @@ def _file_issues(
             yield group.signature, url
         elif remaining and group.link not in dict(open_issues):
             remaining -= 1
-            url = client.request("issues", **asdict(text.draft_issue(group, links)))["html_url"]
+            url = _create_issue(group, client, links)
             on_filed(group, url)
             yield group.signature, url
 
 
-def _list_open_issues(client: _GitHubClient) -> Iterator[tuple[str, str]]:
+def _create_issue(group: FailureGroup, client: GitHubClient, links: GitHubLinks) -> str:
+    """File a failure's issue exactly once, and return its URL."""
+    marker = text.format_issue_marker(group.signature)
+
+    def find_issue() -> dict[str, str] | None:
+        urls = (url for url, body in _list_open_issues(client) if marker in body)
+        return next(({"html_url": url} for url in urls), None)
+
+    draft = text.draft_issue(group, links)
+    issue = client.request("issues", find_applied=find_issue, title=draft.title, body=draft.body)
+    return str(issue["html_url"])
+
+
+def _list_open_issues(client: GitHubClient) -> Iterator[tuple[str, str]]:
     """Yield the URL and the body of each open issue."""
     for page in range(1, MAX_ISSUE_PAGES + 1):
         issues = client.request(f"issues?state=open&per_page={ISSUES_PER_PAGE}&page={page}")

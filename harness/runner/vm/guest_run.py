@@ -78,8 +78,8 @@ def drive_in_guest(
             kernel, job, files, output.receive, secret_variables=read_variables(secret_names)
         )
     finally:
-        if run_dir and output.outcome is None:  # The controller had no chance to do this.
-            secrets.redact_files(run_dir.iter_node_written_files())
+        if run_dir:  # The guest's controller may have had no chance to do this.
+            run_dir.redact(secrets)
     guest_exit = secrets.redact(guest_exit)
 
     if run_dir:

@@ -43,6 +43,7 @@ CASES = {
     "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
     "check": Case("latest", "stale read", EXIT_FAILED),
     "doctor": Case("", "compiled kernels"),
+    "export": Case("upload", "files to upload"),
     "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
     "github": Case("", "stale read"),
     "list": Case("", "stale"),

@@ -11,18 +11,20 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
 import yaml
 from markdown_it import MarkdownIt
 
-from tests.support.github_artifacts import copy_artifact
+from tests.support.github_artifacts import copy_artifact, download_artifacts
 from tests.support.paths import ROOT
 from tests.unit.harness.store.test_triage import (
     FAILS_OFTEN,
@@ -34,9 +36,12 @@ from tests.unit.harness.store.test_triage import (
     write_campaign,
     write_run,
 )
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.main import main
+from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.report import github as report
-from weaklink.harness.store.job_status import stamp_workflow_run
+from weaklink.harness.runner.publishing import github_api
+from weaklink.harness.store.job_status import JobStatus, MergedJob, stamp_workflow_run
 from weaklink.harness.store.triage import load_triage
 
 RESULTS = Path("results")
@@ -48,12 +53,23 @@ PNG = b"\x89PNG\r\n\x1a\n a picture"
 Output = pytest.CaptureFixture[str]
 
 
+class Refusal(NamedTuple):
+    """An error with which the API answers one POST request, whether or not it has applied it."""
+
+    path: str
+    status: int
+    message: str = ""
+    headers: tuple[tuple[str, str], ...] = ()
+    is_applied: bool = False
+
+
 class FakeGitHub(HTTPServer):
     """The part of the REST API that Weaklink uses, for the repository me/store."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _GitHubRequestHandler)
         self.permissions = {"contents", "issues"}
+        self.refusals: list[Refusal] = []
         self.objects: dict[str, Any] = {}
         self.refs: dict[str, str] = {}
         self.issues: list[dict[str, Any]] = []
@@ -64,6 +80,9 @@ class FakeGitHub(HTTPServer):
         }
 
     def respond(self, path: str, query: dict[str, list[str]], payload: Any) -> tuple[int, Any]:
+        if path.startswith("git/matching-refs/"):
+            prefix = path.removeprefix("git/matching-")
+            return 200, [{"ref": ref} for ref in self.refs if ref.startswith(prefix)]
         if payload is None:
             size = int(query["per_page"][0])
             page = int(query["page"][0])
@@ -74,6 +93,8 @@ class FakeGitHub(HTTPServer):
         if path == "issues":
             return 201, self.create_issue(**payload)
         if path == "git/refs":
+            if payload["ref"] in self.refs:
+                return 422, {"message": "Reference already exists"}
             self.refs[payload["ref"]] = payload["sha"]
             return 201, {}
         sha = hashlib.sha1(json.dumps(payload).encode()).hexdigest()
@@ -103,14 +124,20 @@ class _GitHubRequestHandler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         url = urlsplit(self.path)
         body = self.rfile.read(int(self.headers["Content-Length"] or 0))
-        status = 401
-        response = {"message": "Bad credentials"}
-        if self.headers["Authorization"] == "Bearer ghs_token":
-            path = url.path.removeprefix("/repos/me/store/")
+        path = url.path.removeprefix("/repos/me/store/")
+        refusals = self.server.refusals
+        refusal = refusals.pop(0) if body and refusals and refusals[0].path == path else None
+        if self.headers["Authorization"] != "Bearer ghs_token":
+            refusal = Refusal(path, 401, "Bad credentials")
+        if refusal is None or refusal.is_applied:
             status, response = self.server.respond(
                 path, parse_qs(url.query), json.loads(body or "null")
             )
+        if refusal:
+            status, response = refusal.status, {"message": refusal.message}
         self.send_response(status)
+        for name, value in refusal.headers if refusal else ():
+            self.send_header(name, value)
         self.end_headers()
         self.wfile.write(json.dumps(response).encode())
 
@@ -218,6 +245,67 @@ def test_permission_error_is_reported_and_summary_is_still_written(
     assert "403" in capsys.readouterr().err
 
 
+@pytest.fixture
+def delays(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Record the client's waits, which then take no time."""
+    waits: list[float] = []
+    monkeypatch.setattr(github_api, "time", SimpleNamespace(sleep=waits.append, time=time.time))
+    return waits
+
+
+@pytest.mark.parametrize(
+    ("refusal", "delay"),
+    [
+        (Refusal("git/blobs", 502), 1),
+        (Refusal("git/refs", 502, is_applied=True), 1),
+        (Refusal("issues", 502), 1),
+        (Refusal("issues", 504, is_applied=True), 1),
+        (Refusal("issues", 403, "secondary rate limit", (("Retry-After", "7"),)), 7),
+        (Refusal("issues", 403, "You have exceeded a secondary rate limit"), 60),
+        (Refusal("git/trees", 429), 60),
+    ],
+)
+def test_passing_error_is_retried_without_a_second_issue(
+    github: FakeGitHub, delays: list[float], refusal: Refusal, delay: int
+) -> None:
+    record_session(0, FAILS_OFTEN)
+    github.refusals = [refusal]
+    summary = run_github_command("--upload-images", "--issues")
+    (issue,) = github.issues
+    assert issue["html_url"] in summary and github.fetch_images(summary) == [PNG]
+    assert delays == [delay]
+
+
+@pytest.mark.parametrize(
+    ("refusal", "cause", "retries"),
+    [
+        (Refusal("issues", 410, "Issues are disabled for this repo"), "turned off", 0),
+        (Refusal("issues", 502), "returned 502", 3),
+        (Refusal("issues", 403, headers=(("Retry-After", "3600"),)), "too many requests", 0),
+    ],
+)
+def test_lasting_error_names_its_cause(
+    github: FakeGitHub, delays: list[float], refusal: Refusal, cause: str, retries: int
+) -> None:
+    record_session(0, FAILS_OFTEN)
+    github.refusals = [refusal] * 10
+    summary = run_github_command("--issues", code=255)
+    assert cause in summary and "issues: write" not in summary and len(delays) == retries
+
+
+@pytest.mark.parametrize("count", [1, 9, 12])
+def test_failures_come_first_and_no_annotation_is_dropped(github: FakeGitHub, count: int) -> None:
+    record_session(0, {f"kv: bug {letter}": 1 for letter in "abcdefghijkl"[:count]})
+    triage = load_triage(RESULTS)
+    jobs = tuple(MergedJob(name, exit_code=1) for name in ("a", "b", "c"))
+    status = JobStatus(True, missing_shards=("Shard 3 is missing.",), merged_jobs=jobs)
+    *failures, rest = report.format_annotations(triage, status)
+    assert len(failures) == min(count, 9) and all("title=New" in line for line in failures)
+    assert "Shard 3" in rest and "job c failed" in rest and ("3 more" in rest) == (count == 12)
+    summary = report.format_job_summary(triage, report.GitHubLinks(), [], status)
+    assert summary.rindex("### New") < summary.index("Shard 3") < summary.index("job a failed")
+
+
 def test_stale_results_are_rejected(github: FakeGitHub, capsys: Output) -> None:
     record_session(1, FAILS_OFTEN)
     assert run_github_command("--issues", code=2).startswith("## The search did not run")
@@ -241,11 +329,14 @@ def test_results_cannot_inject_commands_or_upload_linked_files(
 class FakeActionsRunner:
     """Runs the jobs of the example workflow, each in a new workspace.
 
-    Actions are emulated as documented. `setup-python` creates a virtual environment that later jobs
-    reuse, and `sudo` does nothing.
+    Actions are emulated as documented, and `sudo` does nothing. With `installs`, `setup-python`
+    creates a virtual environment that later jobs reuse. Otherwise they use this copy of Weaklink.
     """
 
-    def __init__(self, directory: Path, repository: Path, github: FakeGitHub) -> None:
+    def __init__(
+        self, directory: Path, repository: Path, github: FakeGitHub, *, installs: bool
+    ) -> None:
+        self._installs = installs
         self._directory = directory
         self._repository = repository
         self._github = github
@@ -253,19 +344,22 @@ class FakeActionsRunner:
         self._run_id = 0
         (directory / "bin").mkdir(parents=True)
         (directory / "bin/sudo").symlink_to(str(shutil.which("true")))
+        if not installs:
+            (directory / "bin/pip").symlink_to(str(shutil.which("true")))
+            (directory / "bin/weaklink").symlink_to(Path(sys.executable).with_name("weaklink"))
 
-    def run_workflow(self, lost_shard: int | None = None) -> list[str]:
-        """Run all jobs except that of `lost_shard`, and return the names of the failed steps."""
+    def run_workflow(self, lost_shards: Collection[int] = ()) -> list[str]:
+        """Run all jobs except those of `lost_shards`, and return the names of the failed steps."""
         self._run_id += 1
         self.artifacts = self._directory / f"{self._run_id}-artifacts"
         workflow = yaml.safe_load((self._repository / ".github/workflows/weaklink.yml").read_text())
         shards = workflow["jobs"]["search"]["strategy"]["matrix"]["shard"]
         failed = []
         for shard in shards:
-            if shard != lost_shard:
+            if shard not in lost_shards:
                 context = {"matrix.shard": str(shard), "strategy.job-total": str(len(shards))}
                 failed += self._run_job(workflow, "search", context)
-        context = {"needs.search.result": "failure" if failed else "success"}
+        context = {"needs.search.result": "failure" if failed or lost_shards else "success"}
         failed += self._run_job(workflow, "report", context)
         return list(dict.fromkeys(failed))
 
@@ -279,6 +373,7 @@ class FakeActionsRunner:
         self._context |= {"github.token": "ghs_token", "secrets.TOKEN": "t0p-s3cret"}
         self._environment = {**os.environ, **workflow["env"], "GITHUB_RUN_ID": str(self._run_id)}
         self._environment |= {"GITHUB_STEP_SUMMARY": str(self.job_dir / SUMMARY)}
+        self._environment["GITHUB_ACTIONS"] = "true"
         self._environment["PATH"] = f"{self._directory}/bin:{os.defpath}"
         del self._environment["GITHUB_TOKEN"]
         if (self._directory / "python/bin/weaklink").exists():
@@ -317,7 +412,7 @@ class FakeActionsRunner:
                 shutil.copytree(self._repository, workspace, dirs_exist_ok=True)
             case "setup-python":
                 environment_dir = self._directory / "python"
-                if not environment_dir.exists():
+                if self._installs and not environment_dir.exists():
                     subprocess.run([sys.executable, "-m", "venv", environment_dir], check=True)
                 self._environment["PATH"] = (
                     f"{self._directory}/python/bin:{self._environment['PATH']}"
@@ -334,37 +429,113 @@ class FakeActionsRunner:
             case "upload-artifact":
                 copy_artifact(workspace, inputs["path"], self.artifacts / inputs["name"])
             case "download-artifact":
-                for artifact in self.artifacts.glob(inputs["pattern"]):
-                    shutil.copytree(artifact, workspace / inputs["path"] / artifact.name)
+                download_artifacts(self.artifacts, inputs, workspace)
             case action:
                 raise AssertionError(f"no such action: {action}")
         return 0
 
 
-@pytest.mark.real
-@pytest.mark.timeout(3600)
-def test_example_workflow_tracks_a_failure_and_notices_a_lost_shard(github: FakeGitHub) -> None:
+def create_repository(plan: str, replacements: dict[str, str]) -> Path:
+    """Create a user's repository with a plan, and the example workflow with some edits."""
     store = Path("store").resolve()
     (store / ".github/workflows").mkdir(parents=True)
     (store / "plans").mkdir()
-    shutil.copy(ROOT / "docs/examples/kvd.py", store)
-    plan = (ROOT / "docs/examples/kvd.yaml").read_text().replace("docs/examples/", "")
-    plan = plan.replace("  timeout:", "  environment: {KEY: '${TOKEN}'}\n  timeout:")
+    (store / "plans/store.yaml").write_text(plan)
     workflow = (ROOT / "docs/examples/weaklink.yml").read_text()
     for old, new in {
-        "git+https://github.com/OWNER/weaklink": f"git+file://{ROOT}",
-        "--max-time 30m": "--driver sim --seed 0 --max-time 1ms",  # Exactly one run.
         "--upload-images  #": "--upload-images --issues  #",
         "job-total }}\n": ('job-total }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n'),
+        **replacements,
     }.items():
         assert old in workflow
         workflow = workflow.replace(old, new)
     (store / ".github/workflows/weaklink.yml").write_text(workflow)
-    runner = FakeActionsRunner(Path("runner").resolve(), store, github)
+    return store
 
-    def run_nightly_job(bug: str, lost_shard: int | None = None) -> tuple[list[str], str]:
+
+FORGETFUL_SERVER = """
+import os, sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.rfile.read(int(self.headers["Content-Length"] or 0))
+        self.send_response(404 if self.command == "GET" else 204)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    do_PUT = do_GET
+
+with open(f"{sys.argv[1]}:{sys.argv[2]}.log", "w") as log:
+    log.write(os.environ["KEY"])
+ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
+"""
+FORGETFUL_PLAN = """
+system:
+  command: [python3, server.py, "{address}", "{client}"]
+  environment: {KEY: "${TOKEN}"}
+  client:
+    http:
+      read: {get: "/{key}", not_found_on: 404}
+      write: {put: "/{key}", text: "{value}"}
+driver: live
+nodes: 1
+workload: register
+time_limit: 1s
+recovery_time: 5s
+rate: 30
+"""
+
+
+@pytest.mark.live
+@pytest.mark.timeout(900)
+def test_example_workflow_reports_whatever_shards_survive(github: FakeGitHub) -> None:
+    search = "chaos plans/store.yaml --max-time 0s --jobs 1"
+    store = create_repository(FORGETFUL_PLAN, {"fuzz plans/store.yaml --max-time 15m": search})
+    (store / "server.py").write_text(FORGETFUL_SERVER)
+    runner = FakeActionsRunner(Path("runner").resolve(), store, github, installs=False)
+
+    def list_runs(artifact: str) -> set[str]:
+        plans = (runner.artifacts / artifact).rglob("plan.yaml")
+        return {plan.parent.name for plan in plans}
+
+    assert runner.run_workflow(lost_shards=[1, 2]) == ["Merge the results", "Publish the summary"]
+    assert "left no results" in (runner.job_dir / SUMMARY).read_text() and not github.issues
+
+    runner.run_workflow(lost_shards=[1])
+    summary = (runner.job_dir / SUMMARY).read_text()
+    assert "### New" in summary and "Shard 1 is missing" in summary and github.issues
+    assert github.fetch_images(summary) and "\n::error title=New" in runner.log
+    first_runs = list_runs("results-1")
+    assert first_runs and first_runs == list_runs("shard-2")
+
+    assert runner.run_workflow() == ["Search for bugs", "Merge the results"]
+    summary = (runner.job_dir / SUMMARY).read_text()
+    assert "### Ongoing" in summary and "missing" not in summary.partition("\n")[0]
+    new_runs = list_runs("shard-1") | list_runs("shard-2")
+    assert new_runs.isdisjoint(first_runs) and list_runs("results-1") == first_runs | new_runs
+    logs = list(runner.artifacts.glob("results-1/*/*/n1/*%3A*.log"))
+    assert logs and {log.read_text() for log in logs} == {"${TOKEN}"}
+
+
+@pytest.mark.real
+@pytest.mark.timeout(3600)
+def test_example_workflow_installs_from_an_archive_and_tracks_a_failure(github: FakeGitHub) -> None:
+    plan = (ROOT / "docs/examples/kvd.yaml").read_text().replace("docs/examples/", "")
+    plan = plan.replace("  timeout:", "  environment: {KEY: '${TOKEN}'}\n  timeout:")
+    replacements = {
+        "git+https://github.com/OWNER/weaklink": "./weaklink.tar.gz",
+        "--max-time 15m": "--driver sim --seed 0 --max-time 1ms",  # Exactly one run.
+    }
+    store = create_repository(plan, replacements)
+    shutil.copy(ROOT / "docs/examples/kvd.py", store)
+    archive = ["git", "archive", "--prefix", "weaklink/", "--output", store / "weaklink.tar.gz"]
+    subprocess.run([*archive, "HEAD"], cwd=ROOT, check=True)
+    runner = FakeActionsRunner(Path("runner").resolve(), store, github, installs=True)
+
+    def run_nightly_job(bug: str) -> tuple[list[str], str]:
         (store / "plans/store.yaml").write_text(plan.replace("${BUG:-}", bug))
-        failed = runner.run_workflow(lost_shard)
+        failed = runner.run_workflow()
         return failed, (runner.job_dir / SUMMARY).read_text()
 
     failed, summary = run_nightly_job("stale")
@@ -390,9 +561,26 @@ def test_example_workflow_tracks_a_failure_and_notices_a_lost_shard(github: Fake
     failed, summary = run_nightly_job("")
     assert not failed and "**Not seen:**" in summary and "Ongoing" not in summary
 
-    failed, summary = run_nightly_job("", lost_shard=2)
-    assert failed == ["Merge the results", "Publish the summary"]
-    assert "Shard 2 is missing" in summary
+
+@pytest.mark.parametrize("in_actions", [True, False])
+def test_output_of_a_node_stays_text(
+    in_actions: bool,
+    capsys: Output,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("GITHUB_ACTIONS", str(in_actions).lower())
+    text = "::error::a\n \t::add-mask::b\nsaid ##[error]c\n::1 std::map"
+    echo(text)
+    echo_json(text)
+    log_warning(text)
+    *lines, in_json = capsys.readouterr().out.splitlines()
+    assert json.loads(in_json) == text and "##[" not in in_json
+    if in_actions:
+        for line in (*lines, *caplog.messages[0].splitlines()):
+            assert not (line.lstrip().startswith("::") or "##[" in line)
+    else:
+        assert "\n".join(lines) == text
 
 
 def test_summary_warns_when_no_run_passed(tmp_path: Path) -> None:

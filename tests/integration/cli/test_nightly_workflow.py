@@ -17,7 +17,7 @@ import yaml
 
 from bench.findings import scoreboard
 from bench.papers.__main__ import measure
-from tests.support.github_artifacts import copy_artifact
+from tests.support.github_artifacts import copy_artifact, download_artifacts
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.app import app
@@ -42,6 +42,7 @@ def find_step(job: str, text: str) -> dict[str, Any]:
 
 def expand_command(step: dict[str, Any], search: str) -> list[str]:
     command = step["run"].replace("${{ matrix.arguments }}", SEARCHES[search])
+    command = command.replace("${{ matrix.name }}", search)
     command = re.sub(r"\$\{\{ needs\.\w+\.result \}\}", "success", command)
     return shlex.split(Template(command).substitute(WORKFLOW["env"]))
 
@@ -55,7 +56,7 @@ def parse_command(command: list[str]) -> dict[str, Any]:
             return measure.make_context("papers", arguments).params
         case [".venv/bin/python", "-m", "bench.findings.scoreboard", name, *arguments]:
             return scoreboard.main.commands[name].make_context(name, arguments).params
-        case [".ci/install"]:
+        case [".ci/install"] | ["sudo", "sysctl", *_]:
             return {}
         case ["make", target, *_] if f"\n{target}:" in (ROOT / "Makefile").read_text():
             return {}
@@ -178,8 +179,11 @@ def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
         failure = ["toy-split-brain", "--set", "expect={}", "--driver", "sim", "--seed", "1"]
         assert main(["chaos", *failure, "--max-time", "0s", "--jobs", "1"]) == 1
         Path("results/index.html").unlink()  # A search that is killed does not write it.
+        assert main(expand_command(find_step("search", "weaklink export"), "chaos-sim")[1:]) == 0
         uploaded = find_step("search", "upload-artifact")["with"]["path"]
-        copy_artifact(workspace, uploaded, workspace / "jobs/search-chaos-sim")
+        copy_artifact(workspace, uploaded, tmp_path / "artifacts/search-chaos-sim")
+        download = find_step("report", "download-artifact")["with"]
+        download_artifacts(tmp_path / "artifacts", download, workspace)
         shutil.rmtree("results")
         assert main(shlex.split(find_step("report", "weaklink merge")["run"])[1:]) == 1
         assert main(shlex.split(find_step("report", "weaklink github")["run"])[1:]) == 2

@@ -19,6 +19,16 @@ WORKFLOWS = {
 TRIGGERS = True  # YAML reads the key `on` as true.
 SHARD_COMMAND = re.compile(r"make real PART=(\S+) SHARD=\$\{\{ matrix\.shard \}\}/(\d+)")
 TEST_COMMAND = re.compile(r"make (test|real|night)|\.ci/run|pytest|weaklink run")
+FIRST_VERSION_ON_NODE_24 = {
+    "cache": 5,
+    "checkout": 5,
+    "download-artifact": 7,
+    "setup-go": 6,
+    "setup-micromamba": 3,
+    "setup-node": 5,
+    "setup-python": 6,
+    "upload-artifact": 6,
+}
 
 
 def list_commands(job: dict[str, Any]) -> list[str]:
@@ -69,3 +79,22 @@ def test_jobs_that_run_tests_keep_the_results_of_a_failure(name: str) -> None:
             last_step = job["steps"][-1]
             assert last_step.get("if") in ("failure()", "always()"), job_name
             assert re.search("keep-results|upload-artifact", last_step["uses"]), job_name
+
+
+@pytest.mark.parametrize(
+    "path",
+    [*sorted((ROOT / ".github").rglob("*.yml")), ROOT / "docs/examples/weaklink.yml"],
+    ids=lambda path: str(path.relative_to(ROOT)),
+)
+def test_images_are_pinned_actions_are_supported_and_artifacts_expire(path: Path) -> None:
+    text = path.read_text()
+    assert "-latest" not in text
+    for action, version in re.findall(r"uses: [\w-]+/([\w-]+)\S*@v(\d+)", text):
+        assert int(version) >= FIRST_VERSION_ON_NODE_24[action], action
+    assert text.count("actions/upload-artifact") == text.count("retention-days")
+
+
+def test_nightly_tests_may_not_skip_silently() -> None:
+    actions = [step.get("uses") for step in WORKFLOWS["nightly"]["jobs"]["tests"]["steps"]]
+    assert "./.github/actions/install" in actions
+    assert "--allowed-skips" in (ROOT / ".github/actions/install/action.yml").read_text()
