@@ -15,6 +15,7 @@ outcome of an operation is not an exception: it is ok, or else fail or info with
 
 from __future__ import annotations
 
+import errno
 import sysconfig
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
@@ -239,7 +240,7 @@ def describe_exception(error: BaseException) -> ErrorInfo:
     """Convert any exception to an `ErrorInfo`, with a code, a message and structured fields.
 
     An exception that is not a WeaklinkError gets the code `user-code-error` if the user's code was
-    on the stack, and `internal-error` otherwise.
+    on the stack, and otherwise `disk-full` or `internal-error`.
     """
     if isinstance(error, WeaklinkError):
         return error.info
@@ -252,6 +253,8 @@ def describe_exception(error: BaseException) -> ErrorInfo:
     if isinstance(error, OSError):
         fields["errno"] = error.errno
     code = ErrorCode.USER_CODE_ERROR if location else ErrorCode.INTERNAL_ERROR
+    if not location and fields.get("errno") in (errno.ENOSPC, errno.EDQUOT):
+        code = ErrorCode.DISK_FULL
     summary = f"{name}: {first_line}" if first_line else name
     return ErrorInfo(str(code), summary + location, fields)
 

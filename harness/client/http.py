@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import httpx
@@ -34,6 +34,7 @@ from weaklink.harness.client.outcome import (
     IndeterminateError,
     raise_if_rejected,
 )
+from weaklink.harness.client.paging import find_next_url
 from weaklink.harness.client.request_list import send_in_order
 from weaklink.harness.client.request_outcome import is_served_status
 from weaklink.harness.client.request_rendering import (
@@ -48,7 +49,7 @@ from weaklink.harness.client.request_rendering import (
     render_url,
     render_value,
 )
-from weaklink.harness.client.requests import BODY_KEYS, CONDITION_KEYS, HttpRequest
+from weaklink.harness.client.requests import BODY_KEYS, CONDITION_KEYS, ClientRequest, HttpRequest
 from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
@@ -64,6 +65,8 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.op import Op, ok
 from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
+
+RequestT = TypeVar("RequestT", bound=HttpRequest)
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
 NO_CONTENT = 204
@@ -95,7 +98,7 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
 
 
 def check_http_requests(
-    path: OptionPath, requests: HttpRequest | list[HttpRequest], known_names: Collection[str]
+    path: OptionPath, requests: RequestT | list[RequestT], known_names: Collection[str]
 ) -> Iterator[OptionError]:
     """Yield an error for each undefined placeholder or invalid path in HTTP request templates.
 
@@ -124,7 +127,7 @@ class HttpClientFactory:
 
     def __init__(
         self,
-        requests: Mapping[str, HttpRequest | list[HttpRequest]],
+        requests: Mapping[str, ClientRequest | list[ClientRequest]],
         headers: Mapping[str, str] | None = None,
         follow_redirects: bool | str = False,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
@@ -195,11 +198,42 @@ class HttpTemplateClient:
             value = _extract_value(last, last.value_path, placeholders, response)
         else:
             value = op.value
+        if op.f == "elements" and isinstance(value, list):
+            value = await self._add_later_pages(value, last, placeholders, response)
         if last.value_path:
             raise_if_rejected(op, value)
         if op.f == "receive" and value is not None:
             self._receipt = self._capture_values(last, placeholders, response)
         return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
+
+    async def _add_later_pages(
+        self,
+        elements: list[Any],
+        request: ClientRequest,
+        placeholders: Mapping[str, Any],
+        page: HttpReply,
+    ) -> list[Any]:
+        """Return the `elements` of the first page, and the new ones of each page after it.
+
+        Raises:
+            IndeterminateError: If a page is missing, or the pages do not end.
+        """
+        visited = {page.raw.url.raw_path}
+        seen: set[str] = set()
+        added = elements
+        while url := find_next_url(request.next_page, page.raw, page.parsed):
+            path = url.raw_path.decode()  # The advertised host may be unreachable.
+            if url.raw_path in visited:
+                raise IndeterminateError("malformed-response", "the pages do not end")
+            visited.add(url.raw_path)
+            page = await self._send(request, placeholders, url=f"{page.node.http_url}{path}")
+            more = _extract_value(request, request.value_path, placeholders, page)
+            if page.not_found or not isinstance(more, list | None):
+                raise IndeterminateError("malformed-response", f"page {len(visited)} has no list")
+            seen.update(map(format_text, added))
+            added = [element for element in more or () if format_text(element) not in seen]
+            elements += added
+        return elements
 
     def _capture_values(
         self, request: HttpRequest, placeholders: Mapping[str, Any], response: HttpReply
@@ -222,11 +256,15 @@ class HttpTemplateClient:
         return captured
 
     async def _send(
-        self, template: HttpRequest, placeholders: Mapping[str, Any], decides: Op | None = None
+        self,
+        template: HttpRequest,
+        placeholders: Mapping[str, Any],
+        decides: Op | None = None,
+        url: str = "",
     ) -> HttpReply:
         """Send one request, following redirects if they are enabled.
 
-        `decides` is the operation, if this is its last request.
+        `decides` is the operation, if this is its last request. `url` replaces the template's.
 
         Raises:
             DefiniteFailureError: If the request was rejected or not sent.
@@ -240,6 +278,9 @@ class HttpTemplateClient:
         if template.node:
             node = self._factory.resolve_node(template.node) or node
             request["url"] = f"{node.http_url}{path}"
+        if url:
+            request["url"] = url
+            path = httpx.URL(url).raw_path.decode()
 
         leader = ""
         for _ in range(MAX_REDIRECTS + 1):

@@ -22,8 +22,8 @@ from weaklink.harness.contracts.external_system import ClientLibrary, NodeAddres
 
 # MySQL's default login method encrypts the password.
 ASYNCMY = ClientLibrary("asyncmy", "asyncmy", (ClientLibrary("cryptography", "cryptography"),))
-# Errors that mean a rollback or no transaction, and their tags. The numbers are those of
-# sql/share/errmsg-utf8.txt in MariaDB, and of share/messages_to_clients.txt in MySQL.
+# Errors that mean a rollback or no transaction, and their tags. By "InnoDB Error Handling" in
+# MySQL's manual, a deadlock undoes the transaction, and other errors undo the statement.
 ROLLBACK_ERRORS = {
     1020: "busy",  # A row changed after the transaction's snapshot.
     1047: "unavailable",  # The node is not in the primary component.

@@ -23,8 +23,8 @@ from weaklink.harness.client.sql_session import (
 from weaklink.harness.contracts.external_system import ClientLibrary, NodeAddress
 
 ASYNCPG = ClientLibrary("asyncpg", "asyncpg")
-# SQLSTATEs that mean a rollback or no transaction, and their tags. See appendix A of PostgreSQL's
-# manual. In class 40, "transaction rollback", 40003 means that the outcome is unknown.
+# SQLSTATEs that mean a rollback or no transaction, and their tags. See errcodes.txt in PostgreSQL.
+# Its class 40, "transaction rollback", also has 40003, after which the outcome is unknown.
 ROLLBACK_SQLSTATES = {
     "23": "constraint-violated",  # The class of integrity constraint violations.
     "P0001": "constraint-violated",  # RAISE EXCEPTION in a trigger or a function.

@@ -42,6 +42,7 @@ RedisCommand = Annotated[list[Any], Meta(min_length=1)]
 RedisTransaction = dict[Literal["r", "w", "append", "d"], RedisCommand]
 RedisCommands = dict[ClientOperation, RedisCommand | RedisTransaction]
 
+SCAN_COMMANDS = frozenset(("SCAN", "SSCAN", "HSCAN", "ZSCAN"))
 # Commands that reply with nil, 0 or an empty list if they changed nothing.
 CONDITIONAL_COMMANDS = frozenset((
     "SETNX", "MSETNX", "HSETNX", "RENAMENX", "LPUSHX", "RPUSHX", "SMOVE", "COPY", "XADD", "LPOP",
@@ -117,6 +118,8 @@ class RedisTemplateClient:
             return await self._run_transaction(op, template)
         command = render_value(template, op_placeholders(op))
         node, reply = await self._execute_for(op, command)
+        if str(command[0]).upper() in SCAN_COMMANDS:
+            reply = await self.finish_scan(command, reply)
         raise_if_rejected(op, reply)
         if op.f in READ_OPERATIONS | TAKE_OPERATIONS:
             return ok(op, reply, node=node.name)
@@ -138,6 +141,22 @@ class RedisTemplateClient:
             for (f, key, value), reply in zip(op.value, replies, strict=True)
         ]
         return ok(op, results, node=node.name)
+
+    async def finish_scan(self, command: Sequence[Any], first_reply: Any) -> list[Any]:
+        """Repeat a scan until its cursor is 0, and return its distinct elements."""
+        name = str(command[0]).upper()
+        cursor_index = 1 if name == "SCAN" else 2
+        options = command[cursor_index + 1 :]
+        cursor, found = first_reply
+        while str(cursor) != "0":
+            _, (cursor, more) = await self.execute([*command[:cursor_index], cursor, *options])
+            found += more
+
+        has_values = {"NOVALUES", "NOSCORES"}.isdisjoint(str(word).upper() for word in options)
+        width = 2 if name in ("HSCAN", "ZSCAN") and has_values else 1
+        # A scan may return an element more than once.
+        entries = {found[i]: found[i : i + width] for i in range(0, len(found), width)}
+        return [part for entry in entries.values() for part in entry]
 
     async def _execute_for(
         self, op: Op, command: Sequence[Any], preceding: Sequence[Sequence[Any]] = ()

@@ -30,7 +30,7 @@ _REJECTIONS = {
     "CROSSSLOT": "refused",
     # `execCommand` in multi.c discards the transaction.
     "EXECABORT": "refused",
-    # `evalGenericCommand` in eval.c, and `scriptPrepareForRun` in script.c, start no script.
+    # There is no script to run, or `scriptPrepareForRun` in script.c does not start it.
     "NOSCRIPT": "refused",
     "ERR Can not run script with write flag on readonly replica": "not-leader",
 }

@@ -8,6 +8,7 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from msgspec import UNSET, Meta, UnsetType, field
 
+from weaklink.harness.base.json_path import find_path_error
 from weaklink.harness.base.options import (
     OneOrMany,
     OptionCode,
@@ -181,6 +182,26 @@ class HttpRequest(Options):
     def handles_status(self, status: int) -> bool:
         """Return whether an HTTP status code is in `ok_on`, `not_found_on` or `fail_on`."""
         return status in (*self.ok_on, *self.not_found_on, *self.fail_on)
+
+
+class ClientRequest(HttpRequest):
+    """An HTTP request of a client's operation.
+
+    Attributes:
+        next_page: For `elements`: where a response has the URL or the cursor of the next page. By
+            default, the Link header names it.
+    """
+
+    next_page: NextPage | None = None
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless `next_page` has a valid `path`."""
+        yield from super().find_errors()
+        if self.next_page and not self.next_page.path:
+            message = "needs `path`, because counting pages skips elements while the set changes"
+            yield OptionError(("next_page",), message, OptionCode.MISSING_KEY)
+        elif self.next_page and (error := find_path_error(self.next_page.path)):
+            yield OptionError(("next_page", "path"), error)
 
 
 class ServiceRequest(HttpRequest):

@@ -90,12 +90,18 @@ STEP_PATHS = {  # The endpoints that perform one step of a transaction.
     "request_txn": "kv/txn",
 }
 
-DEFINITE_ERRORS = {  # Server errors that mean that a request had no effect, and their tags.
+# Server errors that mean that a request had no effect, and their tags. "Database space exceeded"
+# is not one: etcd also reports it for a put that it has applied.
+DEFINITE_ERRORS = {
+    # `processInternalRaftRequestOnce` in v3_server.go returns it before it proposes the request.
     "etcdserver: too many requests": "busy",
-    "etcdserver: requested lease not found": "refused",
+    # `checkTxnRequest` in v3rpc/key.go returns it before the server sees the request.
     "etcdserver: too many operations in txn request": "refused",
-    "mutex: session is expired": "refused",
+    # `Txn` in txn/txn.go checks the leases and revisions of all steps before it executes any.
+    "etcdserver: requested lease not found": "refused",
     report.COMPACTED_ERROR: "busy",
+    # `Lock` in concurrency/mutex.go has found that the waiter's key is gone.
+    "mutex: session is expired": "refused",
 }
 
 

@@ -281,9 +281,12 @@ def complete_from_error(
     if is_read(op):
         is_definite = True
     elif op.f == "txn":
+        # MongoDB's drivers document that this label makes it safe to repeat the transaction.
         is_aborted = is_rejection and error.has_error_label("TransientTransactionError")
         is_definite = is_aborted or not is_committing
     elif is_rejection and not may_be_repeated:
+        # The server's entry point raises the first before it runs the command. The second is the
+        # error of the only document, which is written atomically.
         is_definite = code in (ServerCode.NOT_WRITABLE_PRIMARY, ServerCode.DUPLICATE_KEY)
     else:  # If a retry finds no server, the driver raises the error of the first attempt.
         is_definite = isinstance(error, errors.ServerSelectionTimeoutError)

@@ -44,7 +44,7 @@ from weaklink.systems.databases.nats_api import (
     make_payload,
     request,
 )
-from weaklink.systems.databases.nats_replica import ConsumerPool, ReplicaReader, find_responder
+from weaklink.systems.databases.nats_replica import ConsumerPool, ReplicaReader
 from weaklink.systems.databases.nats_requests import (
     FILLER_SUBJECT,
     Headers,
@@ -137,7 +137,8 @@ class NatsClient:
                     self._connection = await connect(self._node)
             stream = StreamRequests(self._connection, spellings, self._timeout_s)
             return await self._handlers[op.f](op, stream)
-        except (DefiniteFailureError, NoRespondersError) as error:  # No server received a change.
+        except (DefiniteFailureError, NoRespondersError) as error:
+            # A server sends "no responders" only if the subject has no subscriber.
             return fail(op, ["unavailable", format_client_error(error)])
         except (Error, OSError) as error:
             complete = fail if op.f in READ_OPERATIONS else info
@@ -182,12 +183,8 @@ class NatsClient:
             scan = stream.spellings.choose("scan")
             subjects = await self._replica.read_subjects(self._connection, scan)
             return ok(op, _decode_elements(subjects, prefix))
-        manager = self._connection.jetstream(timeout=self._timeout_s)
-        response = await manager.stream_info(STREAM_NAME, subjects_filter=f"{prefix}>")
-        leader = find_responder(response.cluster, self._node.name)
-        if not leader:  # Any replica may have answered.
-            return fail(op, ["unavailable", "the stream has no leader"])
-        return ok(op, _decode_elements(response.state.subjects or (), prefix), node=leader)
+        listed, leader = await stream.list_subjects(f"{prefix}>", self._node.name)
+        return ok(op, _decode_elements(listed, prefix), node=leader)
 
     # Registers.
 

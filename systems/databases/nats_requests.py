@@ -11,6 +11,7 @@ from uuid import uuid4
 from msgspec import json
 
 from weaklink.harness.client.spellings import OperationSpellings
+from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.databases.nats_api import (
     NO_MESSAGE_FOUND,
     STREAM_NAME,
@@ -18,6 +19,7 @@ from weaklink.systems.databases.nats_api import (
     decode_reply,
     ignore_error,
     request,
+    to_node,
 )
 
 Headers = Mapping[str, str]
@@ -111,6 +113,30 @@ class StreamRequests:
         if reply.get("count") != 2:
             raise NatsApiError(f"the batch is incomplete: {reply}")
         _check_acknowledgment(reply)
+
+    async def list_subjects(self, pattern: str, contacted: NodeId) -> tuple[set[str], NodeId]:
+        """Return the subjects that match a pattern, and the server that listed them.
+
+        `jsStreamInfoRequest` in jetstream_api.go sorts them anew for each page of 100,000. Pages
+        must overlap, because a deletion moves the later subjects to the previous page.
+        """
+        subjects: set[str] = set()
+        leader = ""
+        offset = 0
+        while True:
+            reply = await self.call("STREAM.INFO", {"subjects_filter": pattern, "offset": offset})
+            group = reply.get("cluster", {})
+            responder = to_node(group.get("leader", "")) if group.get("name") else contacted
+            if not responder:  # Any replica may have answered.
+                raise NatsApiError("the stream has no leader")
+            page = reply["state"].get("subjects") or {}
+            if offset and (responder != leader or subjects.isdisjoint(page)):
+                raise NatsApiError("the stream changed too much between two pages of subjects")
+            leader = responder
+            subjects.update(page)
+            if offset + len(page) >= reply.get("total", 0):
+                return subjects, leader
+            offset += max(1, len(page) - len(page) // 10)
 
     async def get_last(self, subject: str) -> StoredMessage:
         """Return the last message of a subject, according to a server that may be behind."""

@@ -455,8 +455,9 @@ async def _acknowledge(message: Any, queue_kind: str, spellings: OperationSpelli
 def classify_error(op: Op, error: BaseException) -> Op:
     """Return the fail or info completion of an operation that RabbitMQ did not confirm.
 
-    If the broker returned the message as unroutable, the operation failed. After a rejection
-    (basic.nack) or a lost connection, the outcome is indeterminate.
+    If the broker returned the message as unroutable, the operation failed: AMQP 0-9-1 returns a
+    `mandatory` message only if it reached no queue. After a rejection (basic.nack) or a lost
+    connection, the outcome is indeterminate.
     """
     from aio_pika.exceptions import DeliveryError, PublishError
 

@@ -18,6 +18,7 @@ Without the options `spellings` and `client`:
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from hashlib import sha1
 from typing import Any
@@ -27,6 +28,7 @@ from msgspec.structs import replace
 from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient
+from weaklink.harness.client.redis_errors import find_rejection_tag
 from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.client.stored_values import decode_register_or_list
 from weaklink.harness.contracts.external_system import NodeAddress, format_client_error
@@ -52,16 +54,16 @@ MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas
 GET_PRIMARY_COMMAND = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)
 # For asking all sentinels. Below the default `timeout`, so that an unsent write fails definitely.
 DISCOVERY_TIMEOUT_S = 0.8
-# The prefixes of server errors that mean that a command had no effect, and their error tags.
-DEFINITE_ERRORS = {
-    "READONLY": "not-leader",
-    "Can not run script with write flag on readonly replica": "not-leader",  # Redis 7.0.0
-    "NOREPLICAS": "refused",
-    "LOADING": "unavailable",
-    "MASTERDOWN": "unavailable",
-    "OOM": "no-memory",
-    "MISCONF": "unavailable",
-    "BUSY ": "busy",  # With the space, because BUSYKEY can interrupt a script that has written.
+# These refuse only a script's first write: see `scriptVerifyWriteCommandAllow` in script.c. The
+# scripts here call no `pcall`, so nothing follows it.
+_DENIED_WRITE = re.compile(r"\b(READONLY|NOREPLICAS|MISCONF|OOM)\b")
+# Older versions of redis-py keep a server's error code only in the class of the exception.
+_CODES_BY_CLASS = {
+    "BusyLoadingError": "LOADING",
+    "ExecAbortError": "EXECABORT",
+    "MasterDownError": "MASTERDOWN",
+    "OutOfMemoryError": "OOM",
+    "ReadOnlyError": "READONLY",
 }
 CAS_SCRIPT = """local now = redis.call('GET', KEYS[1])
 if (now or '') ~= ARGV[1] then return {0, now or ''} end
@@ -100,7 +102,7 @@ _IDLE_ITERATIONS = (*[30_000] * 29, 3_000_000)
 
 
 class _ErrorAfterExecution(Exception):
-    """The server replied with the error `args[0]`, but may have executed other commands."""
+    """A command failed with the error `args[0]`, but others may have been executed."""
 
 
 class PrimaryFinder:
@@ -197,12 +199,11 @@ class RedisSentinelClient:
             return completion
         except _ErrorAfterExecution as error:
             return complete(op, ["unavailable", format_client_error(error.args[0])])
-        except ResponseError as error:
-            if code := definite_error_code(error):
-                return fail(op, [code, format_client_error(error)])
-            return complete(op, ["unavailable", format_client_error(error)])
         except (RedisError, OSError) as error:
-            return complete(op, ["connection-lost", format_client_error(error)])
+            if code := definite_error_code(error):  # redis-py raises LOADING as a ConnectionError.
+                return fail(op, [code, format_client_error(error)])
+            code = "unavailable" if isinstance(error, ResponseError) else "connection-lost"
+            return complete(op, [code, format_client_error(error)])
         finally:
             # This discards an open transaction and pending replies, also after a cancellation. The
             # next operation asks the sentinels again.
@@ -282,11 +283,11 @@ class _RedisSession:
 
     async def wait_for_replicas(self, count: int) -> int:
         """Return how many replicas have confirmed the writes, once at least `count` have."""
-        from redis.exceptions import ResponseError
+        from redis.exceptions import RedisError
 
         try:
             return int(await self._execute("WAIT", count, 0))
-        except ResponseError as error:
+        except RedisError as error:
             raise _ErrorAfterExecution(error) from error
 
     async def close(self) -> None:
@@ -434,10 +435,9 @@ def _list_arguments(request: RedisRequest, idle_iterations: int = 0) -> Command:
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Return an error tag if a Redis error guarantees that the command had no effect, else None.
-
-    redis-py strips the server's error prefix from the message. The prefix survives in
-    `status_code`, or only in the name of the exception class.
-    """
-    text = f"{getattr(error, 'status_code', '')} {type(error).__name__.upper()} {error}"
-    return next((code for prefix, code in DEFINITE_ERRORS.items() if prefix in text), None)
+    """Return an error tag if a Redis error guarantees that the command had no effect, else None."""
+    code = getattr(error, "status_code", None) or _CODES_BY_CLASS.get(type(error).__name__, "ERR")
+    message = f"{code} {error}"  # redis-py strips the codes that it knows from the message.
+    if denial := _DENIED_WRITE.search(message):
+        return find_rejection_tag(denial[0])
+    return find_rejection_tag(message) or find_rejection_tag(str(error))

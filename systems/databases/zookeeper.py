@@ -55,6 +55,7 @@ if TYPE_CHECKING:
 
 ANY_VERSION = -1
 READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
+# The rejections of PrepRequestProcessor.java, which replaces the change with an `ErrorTxn`.
 ERROR_CODES = {
     "NoNodeError": "no-node",
     "NodeExistsError": "node-exists",

@@ -28,7 +28,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.maelstrom.services import create_services
 
-# Errors that mean that the operation definitely did not happen. All others are indeterminate.
+# The errors that Maelstrom's resources/errors.edn calls definite. All others are indeterminate.
 # Not a set, because a program may return an unhashable code.
 DEFINITE_ERROR_CODES = (1, 10, 11, 12, 14, 20, 21, 22, 30)
 MIN_TIMEOUT_LATENCIES = 10  # The minimum client timeout, as a multiple of the mean latency.

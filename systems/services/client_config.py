@@ -22,7 +22,7 @@ from weaklink.harness.client.request_rendering import (
     find_value_requests,
     pair_with_paths,
 )
-from weaklink.harness.client.requests import CommandArgv, HttpRequest, StatusCode, check_one_of
+from weaklink.harness.client.requests import ClientRequest, CommandArgv, StatusCode, check_one_of
 from weaklink.harness.client.sql import SqlClientFactory, SqlClientOptions, check_statements
 from weaklink.harness.client.text_protocol import (
     TextClientFactory,
@@ -33,7 +33,7 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.systems.services.jsonl_client import JsonlClientFactory
 
 _NOT_EMPTY = Meta(min_length=1)
-HttpRequests = HttpRequest | Annotated[list[HttpRequest], _NOT_EMPTY]
+HttpRequests = ClientRequest | Annotated[list[ClientRequest], _NOT_EMPTY]
 TextRequests = TextRequest | Annotated[list[TextRequest], _NOT_EMPTY]
 
 
@@ -97,6 +97,10 @@ class ClientOptions(OutcomeDeclarations):
             message = "affects only later requests, and this is the operation's last request"
             unused_keys = ("expect",) if f == "receive" else ("capture", "expect")
             yield from last.reject_keys(unused_keys, message, path)
+            for path, request in pair_with_paths(("http", f), http):
+                if f != "elements" or request is not last:
+                    message = "applies only to the last request of `elements`"
+                    yield from request.reject_keys(("next_page",), message, path)
         for f, command in (self.redis or {}).items():
             yield from check_placeholders(("redis", f), command, example_placeholders(f))
         for f, text in (self.text or {}).items():

@@ -17,8 +17,8 @@ from weaklink.harness.client.envelope import find_error_condition
 from weaklink.harness.client.http import render_request
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.paging import find_next_url
 from weaklink.harness.client.request_outcome import is_served_status
-from weaklink.harness.client.request_rendering import format_text
 from weaklink.harness.client.requests import NextPage, ServiceRequest
 from weaklink.harness.client.response import DeclaredOutcome, ServiceResponse, classify_response
 from weaklink.harness.contracts.external_system import NodeAddress
@@ -107,7 +107,7 @@ async def fetch_pages(
             if counter:
                 next_url = counter.advance(raw.url, page)
             else:
-                next_url = _find_next_url(options, raw, page)
+                next_url = find_next_url(options, raw, page)
             merged = _append_page(merged, page)
             if next_url is None:
                 is_complete = len(visited) > 1 or _is_only_page(query, page)
@@ -176,25 +176,6 @@ def _find_slash_redirect(response: httpx.Response) -> str:
     if target.path.rstrip("/") != response.url.path.rstrip("/") or target.path == response.url.path:
         return ""
     return target.copy_with(query=target.query or response.url.query or None).raw_path.decode()
-
-
-def _find_next_url(
-    options: NextPage | None, raw: httpx.Response, page: ServiceResponse
-) -> httpx.URL | None:
-    """Return the URL of the page after `page`, or None if it is the last."""
-    if options:
-        try:
-            value = page.select(options.path)
-        except PathNotFoundError:
-            return None
-        if not value:
-            return None
-        if options.parameter:
-            return raw.url.copy_set_param(options.parameter, format_text(value))
-        return raw.url.join(format_text(value))
-    if link := raw.links.get("next"):
-        return raw.url.join(link["url"])
-    return None
 
 
 def _merge(first: Any, second: Any) -> Any:

@@ -41,6 +41,7 @@ from weaklink.harness.client.outcome import (
     IndeterminateError,
     describe_failure,
 )
+from weaklink.harness.client.redis import SCAN_COMMANDS
 from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.client.request_rendering import render_text, render_value
 from weaklink.harness.client.request_validation import check_request
@@ -347,27 +348,15 @@ async def _send_redis_query(command: list[Any], target: RequestTarget) -> tuple[
             is its distinct elements, and whose reply is `["0", elements]`.
     """
     client = make_redis_client(target)
-    name = str(command[0]).upper()
     try:
         _, reply = await client.execute(command)
-        if name not in ("SCAN", "SSCAN", "HSCAN", "ZSCAN"):
+        if str(command[0]).upper() not in SCAN_COMMANDS:
             return reply, reply
-        cursor, found = reply
-        cursor_index = 1 if name == "SCAN" else 2
-        while cursor != "0":
-            command = [*command[:cursor_index], cursor, *command[cursor_index + 1 :]]
-            _, (cursor, more) = await client.execute(command)
-            found += more
+        elements = await client.finish_scan(command, reply)
     except (DefiniteFailureError, IndeterminateError) as error:
         if is_served_redis_error(*error.args):
             raise QueryError(error.args[1], QueryFailure.SERVED) from error
         raise
     finally:
         await client.close()
-
-    options = {str(arg).upper() for arg in command[cursor_index + 1 :]}
-    width = 2 if name in ("HSCAN", "ZSCAN") and not options & {"NOVALUES", "NOSCORES"} else 1
-    # A scan may return an element more than once.
-    entries = {found[i]: found[i : i + width] for i in range(0, len(found), width)}
-    elements = [part for entry in entries.values() for part in entry]
-    return elements, [cursor, elements]
+    return elements, ["0", elements]

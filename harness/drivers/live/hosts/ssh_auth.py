@@ -28,6 +28,7 @@ from weaklink.harness.drivers.live.hosts.ssh_known_hosts import (
 from weaklink.harness.plan.ssh_target import SshOptions
 
 SSH_TIMEOUT_S = 10.0  # Applies separately to connecting, the handshake and authentication.
+_NO_RESPONSE = f"no response within {SSH_TIMEOUT_S:.0f} s"
 _LOGGER_NAME = "weaklink.paramiko"  # Silenced: failures are raised as exceptions instead.
 logging.getLogger(_LOGGER_NAME).addHandler(logging.NullHandler())
 logging.getLogger(_LOGGER_NAME).propagate = False
@@ -45,24 +46,30 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
         transport.banner_timeout = transport.auth_timeout = SSH_TIMEOUT_S
         keys = _load_host_keys(host)
         _prefer_key_types(transport, keys)
-        try:
-            transport.start_client(timeout=SSH_TIMEOUT_S)
-        except (paramiko.SSHException, EOFError, OSError) as error:
-            problem = f"the SSH handshake with {host.host}:{host.port} failed"
-            raise InfrastructureError(
-                f"{host.name}: {problem} ({str(error) or 'connection closed'})",
-                code=ErrorCode.SSH_CONNECT_FAILED,
-                host=host.name,
-            ) from None
-        _verify_host_key(
-            host, keys, transport.get_remote_server_key(), ssh_options.accept_unknown_hosts
-        )
+        server_key = _shake_hands(host, transport)
+        _verify_host_key(host, keys, server_key, ssh_options.accept_unknown_hosts)
         _authenticate(host, transport)
         transport.set_keepalive(5)
     except BaseException:
         transport.close()
         raise
     return transport
+
+
+def _shake_hands(host: SshHostConfig, transport: paramiko.Transport) -> paramiko.PKey:
+    """Exchange keys, and return the server's. Raise InfrastructureError if that fails."""
+    try:
+        transport.start_client(timeout=SSH_TIMEOUT_S)
+        if transport.initial_kex_done:  # After its timeout, paramiko returns without an error.
+            return transport.get_remote_server_key()
+        reason = _NO_RESPONSE
+    except (paramiko.SSHException, EOFError, OSError) as error:
+        reason = str(error) or "connection closed"
+    raise InfrastructureError(
+        f"{host.name}: the SSH handshake with {host.host}:{host.port} failed ({reason})",
+        code=ErrorCode.SSH_CONNECT_FAILED,
+        host=host.name,
+    )
 
 
 def _connect(host: SshHostConfig) -> socket.socket:
@@ -85,11 +92,7 @@ def _connect(host: SshHostConfig) -> socket.socket:
             f"{host.name}: {problem}", code=ErrorCode.SSH_CONNECT_FAILED, host=host.name
         ) from None
     except OSError as error:
-        reason = (
-            f"no response within {SSH_TIMEOUT_S:.0f} s"
-            if isinstance(error, TimeoutError)
-            else error.strerror
-        )
+        reason = _NO_RESPONSE if isinstance(error, TimeoutError) else error.strerror
         problem = f"{endpoint} cannot be reached ({reason}): check the address and the network"
         raise InfrastructureError(
             f"{host.name}: {problem}",
@@ -207,7 +210,13 @@ def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
                 code=ErrorCode.SSH_LOGIN_FAILED,
                 host=host.name,
             ) from None
-        except paramiko.AuthenticationException:
+        except paramiko.AuthenticationException as error:
+            if str(error) == "Authentication timeout.":  # The key has not been rejected.
+                raise InfrastructureError(
+                    f"{host.name}: the login as {host.user} got {_NO_RESPONSE}",
+                    code=ErrorCode.SSH_CONNECT_FAILED,
+                    host=host.name,
+                ) from None
             offered.append(f"{origin} {key.fingerprint}")
         except (paramiko.SSHException, EOFError, OSError):
             offered.append(f"{origin} {key.fingerprint}")

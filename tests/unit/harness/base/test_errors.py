@@ -86,6 +86,11 @@ def test_unexpected_exception_from_user_code_is_described() -> None:
     assert (info.fields["exception"], info.fields["errno"]) == ("OSError", errno.ENOSPC)
 
 
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
+def test_full_disk_is_no_internal_error(number: int) -> None:
+    assert describe_exception(OSError(number, "full")).code == ErrorCode.DISK_FULL
+
+
 def test_unexpected_exception_without_user_code_is_internal() -> None:
     assert describe_exception(KeyError(3)).code == ErrorCode.INTERNAL_ERROR
 

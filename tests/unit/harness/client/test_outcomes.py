@@ -5,12 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 import weaklink
 from tests.support.builders.programs import client_options, make_program, option_errors
+from weaklink.harness.client.kafka import (
+    KafkaClientFactory,
+    KafkaClientOptions,
+    KafkaProtocolClient,
+)
+from weaklink.harness.client.outcome import ClassifyingClient
 from weaklink.harness.client.served import classify_outcome, identify_error
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.history import History
@@ -231,9 +238,66 @@ def test_update_of_a_missing_key_is_no_success(op: Op, code: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("name", "outcome"),
+    [("NOT_ENOUGH_REPLICAS", "fail"), ("NOT_ENOUGH_REPLICAS_AFTER_APPEND", "info")],
+)
+def test_only_a_declared_kafka_error_is_definite(name: str, outcome: str) -> None:
+    kafka = pytest.importorskip("confluent_kafka")
+    error = kafka.KafkaError(getattr(kafka.KafkaError, name))
+    producer = Mock(produce=lambda *_, on_delivery, **__: on_delivery(error, None))
+    consumer = Mock(list_topics=lambda topic, _: Mock(topics={topic: Mock(error=None)}))
+    declared = client_options(kafka={}, fail_if={"path": "code", "equals": "NOT_ENOUGH_REPLICAS"})
+    factory = KafkaClientFactory(KafkaClientOptions(), declared)
+
+    async def main() -> Op:
+        inner = KafkaProtocolClient(factory, NodeAddress("n1", "", {}), producer, consumer)
+        client = ClassifyingClient(inner, factory.read_operations)
+        completion = await client.invoke(invoke("send", [["send", 1, 7]]))
+        await client.close()
+        return completion
+
+    assert asyncio.run(main()).type == outcome
+
+
+def make_page(body: str, link: str = "") -> bytes:
+    header = f'Link: <http://elsewhere{link}>; rel="next"\r\n' if link else ""
+    return f"HTTP/1.1 200 X\r\n{header}Content-Length: {len(body)}\r\n\r\n{body}".encode()
+
+
+LINKED = {"http": {"elements": {"get": "/", "not_found_on": 404}}}
+BY_CURSOR = {"get": "/", "value_path": "v", "next_page": {"path": "at", "parameter": "after"}}
+
+
+@pytest.mark.parametrize(
+    ("client", "pages", "expected"),
+    [
+        (LINKED, [make_page("[1, 2]", "/2"), make_page("[2, 3]")], [1, 2, 3]),
+        (LINKED, [make_page("[]", "/2"), make_page("[1, 1]")], [1, 1]),
+        (LINKED, [make_page("[1]", "/2"), http(404)], None),
+        (LINKED, [make_page("[1]", "/2"), http(503)], None),
+        (LINKED, [make_page("[1]", "/2"), make_page("[2]", "/")], None),
+        (
+            {"http": {"elements": BY_CURSOR}},
+            [make_page('{"v": [1], "at": "x"}'), make_page('{"v": [2], "at": null}')],
+            [1, 2],
+        ),
+        (
+            {"redis": {"elements": ["SSCAN", "s", 0]}},
+            [b"*2\r\n+9\r\n*2\r\n+1\r\n+2\r\n", b"*2\r\n+0\r\n*2\r\n+2\r\n+3\r\n"],
+            [1, 2, 3],
+        ),
+    ],
+)
+def test_read_has_all_pages_or_fails(client: Any, pages: list[bytes], expected: Any) -> None:
+    [completion] = run_all(client, invoke("elements", process=0, key=1), pages)
+    assert (completion.type, completion.value) == ("ok" if expected else "fail", expected)
+
+
+@pytest.mark.parametrize(
     ("client", "key"),
     [
         ({"redis": REQUESTS["redis"], "fail_if": {"status": 429}}, "fail_if"),
+        ({"http": {"read": BY_CURSOR}}, "http.read.next_page"),
         ({"text": REQUESTS["text"], "ok_on": 202}, "ok_on"),
         ({"http": REQUESTS["http"], "mismatch_if": {"path": "a["}}, "mismatch_if"),
         ({"command": ["x"], "operations": ["read"], "fail_if": {"equals": 1}}, "fail_if"),

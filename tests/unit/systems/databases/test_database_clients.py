@@ -5,17 +5,23 @@ from __future__ import annotations
 import asyncio
 import socket
 import sys
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
 from importlib.util import find_spec, module_from_spec
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.history.op import invoke
+from weaklink.harness.history.op import Op, invoke
 from weaklink.systems import EXTERNAL_SYSTEMS
+from weaklink.systems.databases.etcd import EtcdSystem
+from weaklink.systems.databases.etcd_client import EtcdClient
 from weaklink.systems.databases.rabbitmq_client import classify_error
 from weaklink.systems.databases.redis import RedisSystem
-from weaklink.systems.databases.redis_client import RedisSentinelClient, definite_error_code
+from weaklink.systems.databases.redis_client import RedisSentinelClient
 
 
 # "program" and "services" cannot be built without options.
@@ -52,15 +58,77 @@ def test_redis_operation_can_be_cancelled_at_any_step() -> None:
             asyncio.run(cancel_after(steps, silent_server.getsockname()[1]))
 
 
-def test_write_rejected_by_redis_replica_is_definite_failure() -> None:
-    exceptions = pytest.importorskip("redis.exceptions")
-    read_only_error = exceptions.ReadOnlyError("You can't write against a read only replica.")
-    assert definite_error_code(read_only_error) == "not-leader"
-    assert (
-        definite_error_code(exceptions.ResponseError("NOREPLICAS Not enough good replicas"))
-        == "refused"
-    )
-    assert definite_error_code(exceptions.ResponseError("ERR syntax error")) is None
+def serve_once(answer: Callable[[bytes], bytes], open_client: Any, op: Op) -> Op:
+    """Return the completion of `op` against a server that answers each chunk that it receives."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError, asyncio.CancelledError):
+            while data := await reader.read(1 << 16):
+                writer.write(answer(data))
+
+    async def main() -> Op:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            client = open_client(NodeAddress("n1", "127.0.0.1", {"client": port}))
+            completion: Op = await client.invoke(op)
+            await client.close()
+            return completion
+
+    return asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("command", "error", "outcome"),
+    [
+        ("SET", "READONLY You can't write against a read only replica.", ("fail", "not-leader")),
+        ("SET", "LOADING Redis is loading the dataset in memory", ("fail", "unavailable")),
+        ("SET", "MASTERDOWN Link with MASTER is down", ("fail", "unavailable")),
+        ("SET", "MISCONF Errors writing to the AOF file", ("fail", "unavailable")),
+        ("SET", "NOREPLICAS Not enough good replicas to write.", ("fail", "refused")),
+        ("SET", "OOM command not allowed", ("fail", "no-memory")),
+        ("SET", "BUSY Redis is busy running a script.", ("fail", "busy")),
+        ("SET", "ERR Error running script: @user_script:3: -READONLY no", ("fail", "not-leader")),
+        ("SET", "BUSYKEY Target key name already exists.", ("info", "unavailable")),
+        ("SET", "ERR NO ROOM", ("info", "unavailable")),
+        ("WAIT", "LOADING Redis is loading the dataset in memory", ("info", "unavailable")),
+        ("WAIT", "READONLY no", ("info", "unavailable")),
+    ],
+)
+def test_redis_error_is_definite_only_if_it_precedes_the_write(
+    command: str, error: str, outcome: tuple[str, str]
+) -> None:
+    pytest.importorskip("redis")
+
+    def answer(data: bytes) -> bytes:
+        if f"\n{command}\r".encode() in data:
+            return f"-{error}\r\n".encode()
+        return b"+OK\r\n" * (data.count(b"\n*") + 1)
+
+    def open_client(node: NodeAddress) -> RedisSentinelClient:
+        return RedisSentinelClient("password", node, RedisSystem(1).spellings, wait=1)
+
+    completion = serve_once(answer, open_client, invoke("write", 7, key=1))
+    assert (completion.type, completion.code) == outcome
+
+
+@pytest.mark.parametrize(
+    ("status", "message", "outcome"),
+    [
+        (429, "etcdserver: too many requests", "fail"),
+        (400, "etcdserver: too many operations in txn request", "fail"),
+        (404, "etcdserver: requested lease not found", "fail"),
+        (429, "etcdserver: mvcc: database space exceeded", "info"),
+        (503, "etcdserver: request timed out", "info"),
+        (503, "etcdserver: leader changed", "info"),
+        (400, "anything else", "info"),
+    ],
+)
+def test_etcd_error_is_definite_by_its_message(status: int, message: str, outcome: str) -> None:
+    body = f'{{"message": "{message}"}}'
+    response = f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+    system = EtcdSystem(1)
+    open_client = partial(EtcdClient, system.options, system.spellings)
+    assert serve_once(lambda _: response, open_client, invoke("write", 7, key=1)).type == outcome
 
 
 def test_unconfirmed_rabbitmq_publish_is_indeterminate_unless_returned() -> None:

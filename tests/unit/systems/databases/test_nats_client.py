@@ -43,6 +43,12 @@ def make_stored(sequence: int, value: int) -> SimpleNamespace:
     return make_reply({"message": {"seq": sequence, "data": data}})
 
 
+def make_page(elements: Any, total: int, leader: str | None = "n2") -> SimpleNamespace:
+    cluster = {"name": "weaklink"} | ({"leader": leader} if leader else {})
+    subjects = {f"set.1.{element}": 1 for element in elements}
+    return make_reply({"total": total, "cluster": cluster, "state": {"subjects": subjects}})
+
+
 STORED = make_reply({"stream": "weaklink", "seq": 9})
 SUCCESS = make_reply({"success": True})
 WRONG_SEQUENCE = make_error(10071)
@@ -218,14 +224,25 @@ def test_consumer_serves_one_read_of_its_own_server_before_it_expires() -> None:
 def test_forwarded_read_counts_for_the_leader(
     leader: str | None, expected: tuple[str, str]
 ) -> None:
-    async def stream_info(*_: Any, **__: Any) -> Any:
-        cluster = SimpleNamespace(name="weaklink", leader=leader)
-        return SimpleNamespace(cluster=cluster, state=SimpleNamespace(subjects={"set.1.7": 1}))
-
-    stream = SimpleNamespace(stream_info=stream_info)
-    connection = SimpleNamespace(is_connected=True, jetstream=lambda timeout: stream)
+    connection = ScriptedConnection(make_page([7], total=1, leader=leader))
     completion = perform(connection, invoke("elements", key=1))
     assert (completion.type, completion.node) == expected
+
+
+@pytest.mark.parametrize(
+    ("last_page", "is_complete"),
+    [
+        (make_page(range(28, 35), total=25), True),
+        (make_page(range(29, 35), total=24), True),  # One earlier subject has been deleted.
+        (make_page(range(31, 35), total=22), False),  # So many that 30 would be skipped.
+        (make_page(range(28, 35), total=25, leader="n3"), False),
+    ],
+)
+def test_read_has_all_pages_or_fails(last_page: Any, is_complete: bool) -> None:
+    connection = ScriptedConnection(make_page(range(10, 30), total=25), last_page)
+    completion = perform(connection, invoke("elements", key=1))
+    assert json.decode(connection.sent[1].data)["offset"] == 18
+    assert completion.value == list(range(10, 35)) if is_complete else completion.type == "fail"
 
 
 def format_delivery(number: int) -> bytes:
