@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.harness.analysis.ledger import list_workload_calls
+from weaklink.harness.analysis.ledger import get_ledger, list_workload_calls
 from weaklink.harness.client.served import (
     PLAIN_READ_OPS,
     WRITING_TXN,
@@ -27,6 +27,7 @@ from weaklink.harness.contracts.checker import (
     iter_check_stages,
 )
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
@@ -113,6 +114,7 @@ class ThresholdChecker(StagedChecker):
         self.checker = checker
         self.name = checker.name
         self._min_ok_ops = _or_default(thresholds.min_ok_ops, DEFAULT_MIN_OK_OPS)
+        self._has_default_minimum = thresholds.min_ok_ops is UNSET
         self._reads_per_node = _or_default(thresholds.reads_per_node, 1)
         self._required_ops = tuple(required_ops)
         self._nodes = tuple(nodes)
@@ -163,7 +165,7 @@ class ThresholdChecker(StagedChecker):
         operations = {
             f"{pluralize(by_f[f], f'`{f}` operation')} succeeded": by_f[f]
             for f in sorted(self._required_ops)
-            if by_f[f] < self._min_ok_ops
+            if by_f[f] < self._min_ok_ops and not self._suffices_at_end(history, f)
         }
         if "txn" in self._required_ops and by_f["txn"] >= self._min_ok_ops:
             operations |= self._find_transaction_shortfalls(history)
@@ -178,6 +180,15 @@ class ThresholdChecker(StagedChecker):
             _Shortfall("reads_per_node", self._reads_per_node, reads),
         )
         return [shortfall for shortfall in shortfalls if shortfall.counts]
+
+    def _suffices_at_end(self, history: History, f: str) -> bool:
+        """Return whether `f` reads a set only at the end, where one read shows every element."""
+        if f != "elements" or not self._has_default_minimum:
+            return False
+        requests = get_ledger(history).select(RunStage.WORKLOAD, RunStage.FINAL_READS)
+        reads = [request for request in requests if request.operation == f]
+        is_final = all(read.stage is RunStage.FINAL_READS for read in reads)
+        return is_final and any(read.call.is_ok for read in reads)
 
     def _find_transaction_shortfalls(self, history: History) -> dict[str, int]:
         """Return the number of successful transactions that write, and that read, if it is low.

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import yaml
 
+from tests.support.builders.episodes import stage_row
 from tests.support.builders.histories import build_history, ok_op
 from weaklink import CasRegisterModel, LinearizabilityChecker, ThresholdChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
+from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Thresholds
 
@@ -107,3 +110,22 @@ def test_longer_run_is_suggested_only_for_an_operation_that_was_sent(
     result = check_thresholds(build_history(*reads, *later_writes))
     assert result.verdict == Verdict.UNKNOWN
     assert remedy in result.findings[0].remedy
+
+
+@pytest.mark.parametrize(
+    ("read_times", "thresholds", "verdict"),
+    [
+        ([9], {}, Verdict.VALID),
+        ([], {}, Verdict.UNKNOWN),
+        ([1, 9], {}, Verdict.UNKNOWN),
+        ([9], {"min_ok_ops": 2}, Verdict.UNKNOWN),
+    ],
+)
+def test_set_that_is_read_only_at_the_end_needs_one_read(
+    read_times: list[int], thresholds: Any, verdict: Verdict
+) -> None:
+    reads = [ok_op(time, time + 0.5, 0, "elements", []) for time in read_times]
+    history = build_history(stage_row(5, RunStage.FINAL_READS), *reads)
+    valid = Mock(spec=["name", "check"], check=lambda *_: CheckResult(Verdict.VALID))
+    checker = ThresholdChecker(valid, Thresholds(**thresholds), ["elements"], ["n1"])
+    assert run_checker(checker, history).verdict == verdict
