@@ -160,7 +160,20 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
             "acknowledged: check that clients read and write the same location"
         )
         notes.append(RunNote(NoteCode.READS_ALWAYS_EMPTY, message))
-    return notes
+    return notes + _warn_undeclared_mismatches(by_f["cas"])
+
+
+def _warn_undeclared_mismatches(completions: Sequence[Op]) -> list[RunNote]:
+    """Return a note if compare-and-sets seem to find other values, but none is recorded so."""
+    codes = [str(op.code) for op in completions]
+    rejections = [code for code in codes if code in ("status-409", "status-412", "refused")]
+    if len(rejections) < MIN_SAMPLE_SIZE or "precondition-failed" in codes:
+        return []
+    message = (
+        f"{len(rejections):,} compare-and-sets got `{rejections[0]}`; if that means that the value "
+        "differed, declare it with `client.mismatch_if`, so that it is checked"
+    )
+    return [RunNote(NoteCode.MISMATCH_NOT_DECLARED, message)]
 
 
 def find_unparsed_reads(history: History) -> list[Call]:

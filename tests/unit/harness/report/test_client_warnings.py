@@ -98,3 +98,11 @@ def test_warns_about_quorum_loss_and_names_unavailable_nodes() -> None:
         == []
     )
     assert warn_lost_majority(build_history(*faults, *ok_ops), [*nodes, "n4", "n5"]) == []
+
+
+def test_warns_when_no_rejection_of_a_cas_is_declared_as_a_mismatch() -> None:
+    cas = invoke("cas", (1, 2), process=0, key=1)
+    ops = [cas, ok(cas, (1, 2)), *[cas, fail(cas, ["status-409", ""])] * 10]
+    [note] = warn_uniform_failures(History(ops))
+    assert note.code == NoteCode.MISMATCH_NOT_DECLARED
+    assert warn_uniform_failures(History([*ops, cas, fail(cas, "precondition-failed")])) == []
