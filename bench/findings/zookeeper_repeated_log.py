@@ -85,9 +85,10 @@ def main() -> None:
                 servers[follower] = start_server(directory, follower)
                 await_role(follower)
                 output = (directory / str(follower) / "output").read_text()
-                if all(symptom in output for symptom in SYMPTOMS):
+                count = sum(symptom in output for symptom in SYMPTOMS)
+                print(f"restart {restart}: {count} of {len(SYMPTOMS)} symptoms")
+                if count == len(SYMPTOMS):
                     break
-            print(f"After {restart} restarts, the follower has logged:")
             for symptom in SYMPTOMS:
                 lines = (line for line in output.splitlines() if symptom in line)
                 print(" ", next(lines, f"nothing with {symptom!r}"))
