@@ -14,6 +14,7 @@ import yaml
 from yaml.reader import ReaderError
 
 from weaklink.harness.base.errors import PlanError, SourceLocation
+from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.input_limits import (
     MAX_DEPTH,
     MAX_YAML_BYTES,
@@ -36,14 +37,15 @@ class _LimitedResolver(yaml.resolver.Resolver):
     """Stops a loader before a document overflows the stack, or takes long."""
 
     _depth = 0
-    _node_count = 0
+    _value_count = 0
 
     def descend_resolver(self, current_node: yaml.Node, current_index: object) -> None:
         self._depth += 1
-        self._node_count += 1
+        if current_index is not None:  # Otherwise the node is a key, or the root.
+            self._value_count += 1
         if self._depth > 2 * MAX_DEPTH:  # The exact limits are applied to the expanded tree.
             raise _LimitError(TOO_DEEP_MESSAGE, current_node)
-        if self._node_count > 2 * MAX_YAML_VALUES:  # Keys are nodes too.
+        if self._value_count > MAX_YAML_VALUES:
             raise _LimitError(TOO_MANY_VALUES_MESSAGE, current_node)
 
     def ascend_resolver(self) -> None:
@@ -83,7 +85,8 @@ def compose_file(path: Path, derived_text: str = "") -> yaml.Node | None:
     """
     data = derived_text.encode() or _read_file(path)
     try:
-        return compose_document(data)
+        with gc_paused():
+            return compose_document(data)
     except ReaderError as error:
         line = data.count(b"\n", 0, error.position) + 1
         problem = f"not UTF-8 or UTF-16 text: {error.reason}"

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
+from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.input_limits import (
     MAX_DEPTH,
     MAX_YAML_CHARACTERS,
@@ -305,7 +306,8 @@ def parse_yaml_file(
         message = "the file is empty; a plan has at least `system` and `workload`"
         raise PlanError.from_location(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
     location = SourceLocation(str(path)) if derived_text else None
-    tree = _TreeBuilder(str(path), environ, issues, location).build(node)
+    with gc_paused():
+        tree = _TreeBuilder(str(path), environ, issues, location).build(node)
     if not isinstance(tree.value, dict):
         message = f"expected a mapping (key: value), got {describe_value(tree.value)}"
         raise PlanError.from_location(tree.location, message, OptionCode.WRONG_TYPE)

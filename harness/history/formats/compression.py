@@ -10,9 +10,13 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.base.input_limits import (
+    MAX_DECOMPRESSED_BYTES,
+    MAX_EXPANSION,
+    SMALL_CONTENT_BYTES,
+)
 
 COMPRESSED_SUFFIXES = (".gz", ".bz2", ".xz")
-MAX_DECOMPRESSED_BYTES = 1 << 31  # Otherwise, a tiny file could exhaust the memory.
 _CHUNK_BYTES = 1 << 16
 _SIGNATURE = re.compile(rb"(?P<gzip>\x1f\x8b)|(?P<bz2>BZh[1-9])|(?P<lzma>\xfd7zXZ\x00)")
 _ZSTANDARD_SIGNATURE = b"\x28\xb5\x2f\xfd"
@@ -31,22 +35,24 @@ def decompress(data: bytes, source: str) -> bytes:
     if signature is None:
         return data
     with _reporting_damage(source):
-        return _decompress_streams(BytesIO(data), str(signature.lastgroup))
+        return _decompress_streams(data, str(signature.lastgroup))
 
 
-def _decompress_streams(compressed: BytesIO, format: str) -> bytes:
+def _decompress_streams(data: bytes, format: str) -> bytes:
     """Decompress concatenated streams. `bz2.open` and `lzma.open` would drop a damaged one."""
+    compressed = BytesIO(data)
     output = BytesIO()
     decompressor = _create_decompressor(format)
     while chunk := compressed.read(_CHUNK_BYTES):
+        limit = _compute_size_limit(compressed.tell(), len(data))
         while chunk:
             if decompressor.eof:
                 chunk = chunk.lstrip(b"\0")  # Padding may follow a stream.
                 if not chunk:
                     break
                 decompressor = _create_decompressor(format)
-            output.write(decompressor.decompress(chunk, MAX_DECOMPRESSED_BYTES + 1 - output.tell()))
-            _check_size(output.tell())
+            output.write(decompressor.decompress(chunk, limit + 1 - output.tell()))
+            _check_size(output.tell(), limit)
             chunk = decompressor.unused_data
     if not decompressor.eof:
         raise EOFError("it is truncated")
@@ -63,10 +69,20 @@ def _create_decompressor(format: str) -> Any:
     return bz2.BZ2Decompressor() if format == "bz2" else lzma.LZMADecompressor()
 
 
-def _check_size(size: int) -> None:
-    if size > MAX_DECOMPRESSED_BYTES:
+def _compute_size_limit(read_bytes: int, total_bytes: int) -> int:
+    """Return the size to which the first `read_bytes` of a compressed file may expand.
+
+    A part gets only its share of the limit, so that a large file is refused at its start.
+    """
+    share = MAX_DECOMPRESSED_BYTES * read_bytes // total_bytes
+    return max(SMALL_CONTENT_BYTES, min(share, MAX_EXPANSION * read_bytes))
+
+
+def _check_size(size: int, limit: int) -> None:
+    if size > limit:
         raise ValueError(
-            f"its content exceeds {MAX_DECOMPRESSED_BYTES >> 30} GiB. Extract it first"
+            f"it would expand to more than {MAX_DECOMPRESSED_BYTES >> 30} GB, or more than "
+            f"{MAX_EXPANSION} times. Extract it first"
         )
 
 
@@ -90,6 +106,7 @@ def read_archive(
     import tarfile
     import zipfile
 
+    limit = _compute_size_limit(len(data), len(data))
     with _reporting_damage(source):
         if data.startswith(_ZIP_SIGNATURE):
             with zipfile.ZipFile(BytesIO(data)) as archive:
@@ -100,14 +117,14 @@ def read_archive(
                 }
                 paths = list(names)
                 path = choose(paths)
-                _check_size(archive.getinfo(names[path]).file_size)
+                _check_size(archive.getinfo(names[path]).file_size, limit)
                 content = archive.read(names[path])
         else:
             with tarfile.open(fileobj=BytesIO(data)) as tar:
                 members = {PurePosixPath(member.name): member for member in tar if member.isfile()}
                 paths = list(members)
                 path = choose(paths)
-                _check_size(members[path].size)
+                _check_size(members[path].size, limit)
                 file = tar.extractfile(members[path])
                 assert file is not None
                 content = file.read()

@@ -27,6 +27,7 @@ from weaklink.harness.history.formats.compression import (
     is_archive,
     read_archive,
 )
+from weaklink.harness.history.formats.file_limits import check_line_lengths, read_history_file
 from weaklink.harness.history.formats.general_loader import (
     DETAIL_FIELDS,
     event_to_fields,
@@ -98,15 +99,8 @@ def load_file(
         UserError: If the file cannot be opened, or `format` is unknown.
     """
     path = Path(path)
-    if path.is_char_device():  # Some devices never reach the end of input.
-        raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
-    try:
-        data = decompress(path.read_bytes(), str(path))
-    except OSError as error:
-        raise UserError(
-            f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
-        ) from error
     source = str(path)
+    data = decompress(read_history_file(path), source)
     notes = []
     if is_archive(data):
         member, data, members = read_archive(data, source, partial(_choose_member, source))
@@ -116,6 +110,7 @@ def load_file(
         if not split_key and any(independent in other.parents for other in members):
             split_key = True
             notes.append(INDEPENDENT_NOTE)
+    check_line_lengths(data, source)
     data = blank_leading_comments(to_utf8(data))
     if not data or data.isspace():
         raise HistoryError(f"{source}:1: the file is empty", path=source, line=1)

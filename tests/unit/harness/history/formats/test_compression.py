@@ -67,7 +67,8 @@ def test_the_decompressed_size_is_limited(
     format: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compression, "MAX_DECOMPRESSED_BYTES", len(WRITE) - 1)
-    with pytest.raises(HistoryError, match="its content exceeds"):
+    monkeypatch.setattr(compression, "SMALL_CONTENT_BYTES", 0)
+    with pytest.raises(HistoryError, match="would expand to more than"):
         load(write_archive(tmp_path, format, {"history.edn": WRITE}))
 
 
