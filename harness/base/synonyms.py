@@ -60,6 +60,7 @@ SYNONYMS = (
     SynonymEntry("--set", "rate rps qps", "as in `--set rate=100`"),
     # Commands.
     SynonymEntry("run", "test"),
+    SynonymEntry("run", "demo", "as in `weaklink run demo-zookeeper demo-craq --driver live`"),
     SynonymEntry("check", "analyze verify"),
     SynonymEntry("validate", "lint explain show dry-run"),
     SynonymEntry("list", "ls plans"),

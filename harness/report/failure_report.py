@@ -36,6 +36,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH
+from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
@@ -397,7 +398,7 @@ def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
     fields = asdict(report)
     del fields["sections"]
     fields |= {name: report.sections.get(name) for name in FAILURE_SECTIONS}
-    write_json(run_dir / JSON_FILE, fields)
+    write_json(run_dir / JSON_FILE, {**fields, "format_version": FORMAT_VERSION})
     write_atomic(run_dir / MARKDOWN_FILE, _render_markdown(run_dir, report, has_links=True))
     return report
 

@@ -21,6 +21,7 @@ from weaklink.harness.base.options import (
     dump_options,
 )
 from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.migration import FORMAT_LINE, read_plan_format, reject_newer_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
@@ -132,9 +133,11 @@ def load_accepted(path: Path) -> AcceptedFile:
 
     Raises:
         PlanError: With every problem in the file, and its line.
+        UserError: If a newer version saved it.
     """
     if not path.exists():
         return AcceptedFile()
+    reject_newer_format(path, read_plan_format(path))
     issues: list[ValidationIssue] = []
     try:
         tree = parse_yaml_file(path, {}, issues)
@@ -182,7 +185,7 @@ def save_accepted(path: Path, accepted: AcceptedFile) -> None:
     text = format_yaml(document, width=math.inf)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomic(path, _HEADER + text.replace("${", "$${"))
+        write_atomic(path, _HEADER + text.replace("${", "$${") + FORMAT_LINE)
     except OSError as error:
         raise UserError(f"{path}: cannot be written: {error.strerror}") from None
 

@@ -134,6 +134,7 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
         return False
 
     options = [effective_system(other).options for other in same_system]
+    system = omit_former_defaults(system, effective_system(same_system[0]))
     options += [add_former_outcomes(other) for other in options]
     names = {*system.options, *(name for other in options for name in other)}
     if is_bundled(plan):

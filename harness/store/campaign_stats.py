@@ -27,14 +27,18 @@ from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.plan.migration import FORMAT_VERSION, OLDEST_FORMAT, READABLE_FORMATS
+from weaklink.harness.plan.migration import (
+    FORMAT_VERSION,
+    OLDEST_FORMAT,
+    READABLE_FORMATS,
+    reject_newer_format,
+)
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
     RESULTS_FILE,
     read_file_format,
     read_run_format,
-    reject_newer_format,
     safe_read_json,
 )
 from weaklink.harness.store.run_result import CheckOutcome, RunResult, failure_signatures

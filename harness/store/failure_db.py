@@ -19,7 +19,6 @@ from weaklink.harness.store.run_directory import (
     SHRUNK_PLAN_FILE,
     delete_run_directory,
     exclusive_lock,
-    safe_read_json,
     write_json,
 )
 from weaklink.harness.store.triage import (
@@ -27,6 +26,7 @@ from weaklink.harness.store.triage import (
     RETENTION_PERIOD,
     FailureRecord,
     load_triage,
+    read_failure_records,
 )
 
 RUN_RETENTION = timedelta(days=7)  # After this, a campaign's runs are deleted unless still needed.
@@ -39,14 +39,17 @@ def load_failures(results_dir: Path) -> dict[str, FailureRecord]:
 
     Raises:
         ForeignFileError: If Weaklink did not write the file.
+        UserError: If a newer version did.
     """
     path = results_dir / FAILURES_FILE
     if not path.exists():
         return {}
     check_replaceable(path, FAILURE_DATABASE)
     try:
-        return safe_read_json(path, dict[str, FailureRecord])
+        return read_failure_records(path)
     except UserError as error:
+        if error.code == ErrorCode.RESULTS_FORMAT:
+            raise
         backup = path.with_name(f"{path.name}.{datetime.now():%Y%m%dT%H%M%S}")
         log_warning(f"{error}; moved to {backup}")
         path.rename(backup)

@@ -19,7 +19,13 @@ from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.matrix_options import MatrixDisplay
-from weaklink.harness.store.run_directory import exclusive_lock, safe_read_json, write_json
+from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
+from weaklink.harness.store.run_directory import (
+    exclusive_lock,
+    read_file_format,
+    safe_read_json,
+    write_json,
+)
 from weaklink.harness.store.run_result import RunResult
 
 MATRICES_DIRECTORY = "matrices"  # In results/, has a directory for each execution of a matrix.
@@ -122,6 +128,7 @@ class MatrixRecord(Struct, frozen=True):
     description: str = ""
     display: MatrixDisplay = MatrixDisplay()
     is_search: bool = False
+    format_version: int = FORMAT_VERSION
 
     def __post_init__(self) -> None:
         """Reject a damaged file. The decoder reports the ValueError like a wrong type."""
@@ -150,8 +157,10 @@ def list_matrix_directories(results_dir: Path) -> list[Path]:
 
 
 def load_matrix(directory: Path) -> MatrixRecord:
-    """Load the record in a matrix's directory. Raise UserError if it is damaged."""
-    return safe_read_json(directory / RECORD_FILE, MatrixRecord)
+    """Load the record in a matrix's directory. Raise UserError if it is damaged or newer."""
+    path = directory / RECORD_FILE
+    reject_newer_format(path, read_file_format(path))
+    return safe_read_json(path, MatrixRecord)
 
 
 def load_matrices(results_dir: Path) -> dict[Path, MatrixRecord]:

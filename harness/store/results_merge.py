@@ -24,11 +24,15 @@ from weaklink.harness.store.run_directory import (
     iter_shareable_files,
     open_atomic,
     safe_read_bytes,
-    safe_read_json,
     walk_files,
     write_atomic,
 )
-from weaklink.harness.store.triage import FAILURES_FILE, MAX_EXAMPLES, FailureRecord
+from weaklink.harness.store.triage import (
+    FAILURES_FILE,
+    MAX_EXAMPLES,
+    FailureRecord,
+    read_failure_records,
+)
 
 
 def copy_job_results(job_dir: Path, results_dir: Path) -> None:
@@ -53,7 +57,7 @@ def copy_job_results(job_dir: Path, results_dir: Path) -> None:
 
     if (job_dir / FAILURES_FILE).exists():
         ensure_inside(job_dir, job_dir / FAILURES_FILE)
-        job_records = safe_read_json(job_dir / FAILURES_FILE, dict[str, FailureRecord])
+        job_records = read_failure_records(job_dir / FAILURES_FILE)
         with failure_db.edit_failures(results_dir) as records:
             for signature, record in job_records.items():
                 for example in record.examples:

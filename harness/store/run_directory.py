@@ -34,6 +34,7 @@ from weaklink.harness.plan.migration import (
     OLDEST_FORMAT,
     dump_saved_plan,
     find_format_comment,
+    reject_newer_format,
 )
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
@@ -64,7 +65,6 @@ BUNDLE_FILE = "bundle.zip"  # The bundle from which a run was unpacked.
 # Size limits for reading a run's files. Decoding may take twenty times as much memory.
 MAX_BYTES_BY_FILE = {RESULTS_FILE: 1 << 26, HISTORY_FILE: 1 << 31}
 DEFAULT_MAX_BYTES = 1 << 28  # For all other files.
-_FIRST_READ_BYTES = 1 << 16
 _MAX_MKDIR_RETRIES = 100
 
 
@@ -76,7 +76,9 @@ class StoredRun(NamedTuple):
     results: dict[str, Any]
 
 
-class _VersionedFile(Struct):
+class VersionedFile(Struct):
+    """The field that a stored JSON object has in every format."""
+
     format_version: int = 0
 
 
@@ -322,7 +324,7 @@ def serialize_result(result: RunResult) -> dict[str, Any]:
 
 def read_file_format(path: Path) -> int:
     """Return the format version of a JSON file. Raise UserError if the file cannot be read."""
-    return safe_read_json(path, _VersionedFile).format_version
+    return safe_read_json(path, VersionedFile).format_version
 
 
 def read_run_format(run_dir: Path) -> int:
@@ -339,16 +341,6 @@ def read_run_format(run_dir: Path) -> int:
     if not plan_text:  # The disk was full.
         return FORMAT_VERSION
     return find_format_comment(plan_text) or 0
-
-
-def reject_newer_format(path: Path, version: int) -> None:
-    """Raise UserError if `version`, the format version of `path`, is newer than this release's."""
-    if version > FORMAT_VERSION:
-        raise UserError(
-            f"{path}: saved by a newer version of Weaklink (results format {version}; this version "
-            f"reads {FORMAT_VERSION}). Upgrade Weaklink, or use another results directory",
-            code=ErrorCode.RESULTS_FORMAT,
-        )
 
 
 def require_readable_format(run_dir: Path) -> None:
@@ -416,20 +408,17 @@ def safe_read_bytes(path: Path) -> bytes:
             path.stat()  # Raises if the path does not exist.
             raise UserError(f"{path}: not a file", code=ErrorCode.RESULTS_UNREADABLE)
         with path.open("rb") as file:
-            data = file.read(_FIRST_READ_BYTES)  # A read allocates its full size up front.
-            if len(data) == _FIRST_READ_BYTES:
-                file.seek(0)
-                data = file.read(max_bytes + 1)
+            size = os.fstat(file.fileno()).st_size
+            if size > max_bytes:
+                raise UserError(
+                    f"{path}: too large: the limit is {max_bytes >> 20:,} MB",
+                    code=ErrorCode.RESULTS_UNREADABLE,
+                )
+            return file.read(size)
     except OSError as error:
         raise UserError(
             f"{path}: {error.strerror or error}", code=ErrorCode.RESULTS_UNREADABLE
         ) from None
-    if len(data) > max_bytes:
-        raise UserError(
-            f"{path}: too large: the limit is {max_bytes >> 20:,} MB",
-            code=ErrorCode.RESULTS_UNREADABLE,
-        )
-    return data
 
 
 def safe_read_json(path: Path, type: type[T]) -> T:

@@ -19,6 +19,7 @@ from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import find_uncovered_assertions
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.acceptance_history import AcceptanceStatus, track_acceptances
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
@@ -29,6 +30,7 @@ from weaklink.harness.store.fix_tracker import (
 )
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
+    VersionedFile,
     find_first_plot,
     safe_read_json,
 )
@@ -92,6 +94,14 @@ class FailureRecord(Struct):
     system: str = ""
     link: str = ""
     examples: list[FailureExample] = []
+    format_version: int = FORMAT_VERSION
+
+
+def read_failure_records(path: Path) -> dict[str, FailureRecord]:
+    """Read a failures.json. Raise UserError if it is damaged, or a newer version saved it."""
+    for record in safe_read_json(path, dict[str, VersionedFile]).values():
+        reject_newer_format(path, record.format_version)
+    return safe_read_json(path, dict[str, FailureRecord])
 
 
 class SessionSummary(Struct, frozen=True):
@@ -213,7 +223,7 @@ def load_triage(
     acceptances = track_acceptances(tallies)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
-        records = safe_read_json(results_dir / FAILURES_FILE, dict[str, FailureRecord])
+        records = read_failure_records(results_dir / FAILURES_FILE)
 
     run_dirs = {run.directory: results_dir / run.directory for run in runs if run.exit_code}
     signatures = {signature for session in tallies for signature in session.failures}

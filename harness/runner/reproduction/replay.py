@@ -7,9 +7,10 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.history.replay_comparison import normalize_events
+from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.plans import plan_loader
@@ -18,6 +19,8 @@ from weaklink.harness.runner.reproduction.repro_command import format_replay_com
 from weaklink.harness.store.replay_result import find_first_difference
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
+    load_results,
+    read_run_format,
     require_readable_format,
     safe_read_bytes,
 )
@@ -62,7 +65,8 @@ def compare_histories(
 
     Return an exit code and a message. The code is EXIT_FAILED if the histories differ, and EXIT_OK
     if they match or either is missing. `changed_inputs` names what is known to have changed since
-    the recording. Then a difference is expected, and the code is EXIT_OK.
+    the recording. Then a difference is expected, and the code is EXIT_OK. One is also expected if
+    an earlier version saved the run. The code is then EXIT_UNKNOWN, unless that run passed.
     """
     recorded_path = run_dir / HISTORY_FILE
     if outcome.directory is None or not recorded_path.is_file():
@@ -88,6 +92,14 @@ def compare_histories(
             f"another run, because of changes to {changed_inputs}. It differs from the recording "
             f"at line {difference.line}, so it cannot show that a failure is fixed: try many seeds"
         )
+    if read_run_format(run_dir) < FORMAT_VERSION:
+        message = (
+            "another run, because an earlier version of Weaklink saved the recording. It differs "
+            f"at line {difference.line}"
+        )
+        if load_results(run_dir).get("exit_code") == EXIT_OK:
+            return EXIT_OK, message
+        return EXIT_UNKNOWN, f"{message}, so it cannot show that a failure is fixed: try many seeds"
     advice = "Has the code changed since it was recorded?"
     if causes := find_nondeterminism_codes(outcome.notes):
         advice = f"Likely causes, unless the code has changed: {', '.join(causes)} (see the notes)"

@@ -53,7 +53,7 @@ def record_saved_run(
         Notes about any problem.
     """
     assert is_safe_to_simulate(saved.plan)
-    mismatch = "simulating the plan again gave another history. Has the code changed?"
+    mismatch = "simulating the plan again gave another history. Has Weaklink been upgraded?"
 
     def stop_if_longer(status: DriverStatus, ops: Sequence[Op]) -> None:
         if len(ops) > len(saved.history):

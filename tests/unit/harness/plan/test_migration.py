@@ -130,3 +130,104 @@ def test_clients_declare_their_former_outcomes(requests: str, added: Any, tmp_pa
     assert "fail_on" not in client.get("http", {}).get("dequeue", {})
     client_options(**client)
     assert is_covered_by(saved, [current])
+
+
+def read_prerelease_plan(directory: Path, keys: dict[str, Any]) -> Plan:
+    """Read a plan from a run that the prerelease saved."""
+    (directory / "results.json").write_text('{"format_version": 1}')
+    path = directory / "plan.yaml"
+    path.write_text(f"{json.dumps({'workload': 'register', **keys})}\n{FORMAT_1}")
+    return read_plan(path)
+
+
+@pytest.mark.parametrize(
+    ("system", "saved", "migrated"),
+    [
+        ("zookeeper", "lock", "zookeeper-lock"),
+        ("zookeeper-server", "counter-herd", "zookeeper-counter-herd"),
+        ("my:Keeper", "queue", "zookeeper-queue"),
+        ("program", "queue", "queue"),
+        ("maelstrom", "kafka", "maelstrom-kafka"),
+        ("maelstrom", "maelstrom-kafka", "maelstrom-kafka"),
+        ("maelstrom", "my:workload", "my:workload"),
+    ],
+)
+def test_prerelease_workload_is_renamed(
+    system: str, saved: str, migrated: str, tmp_path: Path
+) -> None:
+    plan = read_prerelease_plan(tmp_path, {"system": system, "workload": saved})
+    assert plan.workload.name == migrated
+
+
+def test_prerelease_defaults_apply_only_to_its_runs(tmp_path: Path) -> None:
+    plan = read_prerelease_plan(tmp_path, {"system": "postgres", "workload": "append"})
+    assert plan.workload.options == {"level": "strict serializable"}
+    plan = read_prerelease_plan(tmp_path, {"system": "raft", "workload": "append"})
+    assert plan.system.options == {"append_bytes": 1_000_000}
+    (tmp_path / "base.yaml").write_text("{system: raft, workload: append}")
+    assert is_covered_by(plan, [read_plan(tmp_path / "base.yaml")])
+
+    (tmp_path / "results.json").write_text('{"format_version": 1, "nearby_faults": []}')
+    plan = read_plan(tmp_path / "plan.yaml")
+    assert not (plan.system.options or plan.workload.options)
+
+
+@pytest.mark.parametrize(
+    ("saved", "overrides", "migrated"),
+    [
+        ({"name": "craq"}, {"lease": "258ms"}, {"lease": "258ms"}),
+        (
+            {"command": ["kv", "--batch", 64, "--lease=1s", "--max-batch=64", "--id", "{node}"]},
+            {"--batch": 2, "--lease": "9ms"},
+            {"command": ["kv", "--batch", "2", "--lease=9ms", "--max-batch=64", "--id", "{node}"]},
+        ),
+        (
+            {"command": ["kv"], "environment": {"N": "5"}, "files": {"a.cfg": "tick = 1_000\n"}},
+            {"N": 1, "tick": 7, "timeout": "2s"},
+            {"environment": {"N": "1"}, "files": {"a.cfg": "tick = 7\n"}, "timeout": "2s"},
+        ),
+        (
+            {"services": {"db": "etcd", "kv": {"redis": {"settings": {"hz": 10}}, "replicas": 1}}},
+            {"db snapshot_every": 5, "kv hz": 1, "kv replicas": 3},
+            {
+                "services": {
+                    "db": {"etcd": {"snapshot_every": 5}},
+                    "kv": {"redis": {"settings": {"hz": 1}}, "replicas": 3},
+                }
+            },
+        ),
+        (
+            {"name": "postgres", "lookup": ["scan"], "upsert": "update-first", "savepoints": True},
+            {},
+            {"spellings": ["scan", "update-first", "savepoints"]},
+        ),
+    ],
+)
+def test_prerelease_settings_become_options(
+    saved: dict[str, Any], overrides: dict[str, Any], migrated: dict[str, Any], tmp_path: Path
+) -> None:
+    plan = read_prerelease_plan(tmp_path, {"system": saved, "overrides": overrides})
+    assert {key: plan.system.options[key] for key in migrated} == migrated
+    assert plan.system.options.keys() <= {"command", *migrated}
+
+
+def test_prerelease_partition_of_the_majority_cut_off_the_minority(tmp_path: Path) -> None:
+    nemesis = [
+        {"fault": "partition", "targets": "majority"},
+        {"fault": "partition", "targets": {"one_of": ["leader", "majority"]}},
+        {"fault": "partition", "targets": "majority", "direction": "inbound"},
+        {"fault": "crash", "targets": "majority"},
+    ]
+    plan = read_prerelease_plan(tmp_path, {"system": "raft", "nemesis": nemesis})
+    assert [(fault.name, fault.options["targets"]) for fault in plan.nemesis] == [
+        ("partition", "minority"),
+        ("partition", {"one_of": ["leader", "minority"]}),
+        ("partition", "majority"),
+        ("kill", "majority"),
+    ]
+
+
+def test_copy_in_another_encoding_keeps_its_format(tmp_path: Path) -> None:
+    path = write_plan(tmp_path, "workload: bank")
+    path.write_bytes(path.read_text().replace("\n", "\r\n").encode("utf-16"))
+    assert read_plan(path).workload.options == {"stale_reads": True}
