@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from msgspec.structs import replace
 
@@ -15,13 +15,17 @@ from weaklink.checker.base.budget import (
     default_budget,
     with_limit_hint,
 )
-from weaklink.checker.linearizability.checker import LinearizabilityChecker
-from weaklink.checker.linearizability.initial_state import match_initial_value
-from weaklink.checker.lookup import coerce_model, resolve_model
-from weaklink.harness.base.durations import parse_duration
+from weaklink.checker.lookup import KEYED_VALUES_MODEL, MODEL_ALIASES, STALENESS_MODEL, coerce_model
+from weaklink.checker.selection import (
+    CheckOptions,
+    adapt_history,
+    build_checker,
+    build_linearizability_checker,
+)
+from weaklink.harness.base.durations import Nanos, parse_duration
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.base.sizes import parse_size
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.checker import Checker, CheckResult, apply_gaps
 from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.op import Op
 
@@ -39,17 +43,20 @@ def check(
     cas_mismatch: bool = False,
     explain: bool = True,
     find_linearization: bool = False,
+    max_staleness: str | float | None = None,
+    max_staleness_versions: int | None = None,
+    accept_gaps: Collection[str] = (),
 ) -> CheckResult:
-    """Check whether a history is linearizable with respect to a model.
+    """Check a history against a model: for linearizability, or for the property that it names.
 
     Linearizability is defined in Herlihy and Wing, "Linearizability: A Correctness Condition for
     Concurrent Objects" (TOPLAS 1990).
 
     Args:
         history: A History, a list of ops, or the path of a history file or run directory.
-        model: A model, a model class, or the name of a sequential model, such as
-            "cas-register:0". The other names of `weaklink check --model`, such as "bank", select
-            checkers of other properties, which this function does not accept.
+        model: A model, a model class, a checker, or any name that `weaklink check --model` takes.
+            A name may have an argument: an initial value, as in "cas-register:0", or a consistency
+            level, as in "list-append:serializable".
         time_limit: The CPU time limit, in seconds or as a string such as "2m".
         memory_limit: The memory limit, in bytes or as a string such as "1GB".
         split: "key" checks each key independently. None treats all keys as one object.
@@ -59,6 +66,9 @@ def check(
             reaching the verdict.
         find_linearization: Whether to add a verified linearization of each key to a valid result,
             as `data["linearization"]`.
+        max_staleness: For "bounded-staleness", the longest time by which a read may lag.
+        max_staleness_versions: For "bounded-staleness", the most versions by which it may lag.
+        accept_gaps: The codes of the gaps that do not make the verdict unknown.
 
     Returns:
         The result. Its verdict is unknown if a limit was exceeded, or if the model cannot interpret
@@ -71,41 +81,62 @@ def check(
     if split not in ("key", None):
         raise UserError(f"split must be 'key' or None, not {split!r}")
     try:
-        time_limit_ns = parse_duration(time_limit)
-    except ValueError as error:
-        raise UserError(f"time_limit: {error}") from None
-    try:
         memory_limit_bytes = parse_size(memory_limit)
     except ValueError as error:
         raise UserError(f"memory_limit: {error}") from None
-    history = _coerce_history(history)
-    checker = LinearizabilityChecker(
-        resolve_model(match_initial_value(model, history), value_format=history.value_format)
-        if isinstance(model, str)
-        else coerce_model(model),
-        split=split,
-        memory_limit=memory_limit_bytes,
+    name = model if isinstance(model, str) else ""
+    options = CheckOptions(
+        MODEL_ALIASES.get(name, name),
+        _parse_duration("time_limit", time_limit),
+        memory_limit_bytes,
+        partition_by="none" if split is None else "",
+        max_staleness_versions=max_staleness_versions,
         cas_mismatch=cas_mismatch,
-        imported=True,
+        show_linearization=find_linearization,
         explain=explain,
-        find_linearization=find_linearization,
     )
+    if max_staleness is not None:
+        options = replace(options, max_staleness=_parse_duration("max_staleness", max_staleness))
+    if name != STALENESS_MODEL and (max_staleness, max_staleness_versions) != (None, None):
+        raise UserError(f"max_staleness requires the model {STALENESS_MODEL!r}")
+
+    source = Path(history if isinstance(history, (str, Path)) else "history")
+    history = _coerce_history(history, split_key=name == KEYED_VALUES_MODEL)
+    checker: Checker
+    if name:
+        history = adapt_history(history, options, source)
+        checker = build_checker(options, history)
+    elif hasattr(model, "check") and not hasattr(model, "step"):
+        checker = cast(Checker, model() if isinstance(model, type) else model)
+    else:
+        checker = build_linearizability_checker(coerce_model(model), options)
     budget = default_budget(
-        time_limit_ns, memory_limit_bytes, lazy_baseline=len(history) < SHORT_HISTORY_OPS
+        options.time_limit, memory_limit_bytes, lazy_baseline=len(history) < SHORT_HISTORY_OPS
     )
     result = checker.check(history, budget)
     result = find_ambiguous_null(checker, history, result, budget) or result
+    result = apply_gaps(result, accept_gaps)
     return with_limit_hint(result, "raise time_limit", "raise memory_limit")
 
 
-def _coerce_history(history: Any) -> History:
-    """Convert a History, a list of ops or a file path to a History, or raise UserError."""
+def _parse_duration(parameter: str, value: str | float) -> Nanos:
+    try:
+        return parse_duration(value)
+    except ValueError as error:
+        raise UserError(f"{parameter}: {error}") from None
+
+
+def _coerce_history(history: Any, *, split_key: bool) -> History:
+    """Convert a History, a list of ops or a file path to a History, or raise UserError.
+
+    With `split_key`, the values of a file are `[key value]` pairs.
+    """
     if isinstance(history, History):
         return history
     if isinstance(history, (str, Path)):
         from weaklink.harness.store.history_loader import load
 
-        return load(history)
+        return load(history, split_key=split_key)
     if isinstance(history, Sequence) and all(type(op) is Op for op in history):
         return _history_from_ops(list(history))
     raise UserError(f"history must be a History, a list of Op or a file path, not {history!r}")

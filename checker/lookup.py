@@ -26,9 +26,10 @@ ZOOKEEPER_MODEL = "zookeeper"
 # Multi-key transactions, which are checked against an isolation level.
 REGISTER_TRANSACTION_MODEL = "rw-register"
 TRANSACTION_MODELS = ("list-append", REGISTER_TRANSACTION_MODEL)
+KEYED_VALUES_MODEL = "lin-kv"  # Its values are [key value] pairs, unless operations have a key.
 # Maelstrom's names for workloads that other models check.
 MODEL_ALIASES = {
-    "lin-kv": "cas-register",
+    KEYED_VALUES_MODEL: "cas-register",
     "txn-list-append": "list-append",
     "txn-rw-register": "rw-register",
 }

@@ -150,6 +150,22 @@ _LEVELS_BY_NAME |= dict.fromkeys(
 _LEVELS_BY_NAME |= {_normalize_name(level.name): level for level in SESSION_LEVELS}
 _LEVELS_BY_NAME["sequential"] = SEQUENTIAL
 
+# Elle's other levels, by their names, each with the weakest supported level that implies it.
+_UNSUPPORTED_LEVELS = {
+    _normalize_name(name): stronger
+    for names, stronger in {
+        ("cursor-stability", "PL-CS"): PARALLEL_SNAPSHOT,
+        ("monotonic-view", "PL-2L"): PARALLEL_SNAPSHOT,
+        ("ROLA",): PARALLEL_SNAPSHOT,
+        ("monotonic-snapshot-read", "PL-MSR"): SNAPSHOT,
+        ("forward-consistent-view", "PL-FCV"): SNAPSHOT,
+        ("update-serializable", "PL-3U"): SERIALIZABLE,
+        ("view-serializable",): SERIALIZABLE,
+        ("session-serializable", "1SR"): STRICT_SERIALIZABLE.name,
+    }.items()
+    for name in names
+}
+
 
 def parse_level(name: str) -> IsolationLevel:
     """Look up a level by its name, or by an alias from SQL, Elle or Adya.
@@ -164,6 +180,12 @@ def parse_level(name: str) -> IsolationLevel:
     """
     if _normalize_name(name) in _LEVELS_BY_NAME:
         return _LEVELS_BY_NAME[_normalize_name(name)]
+    if stronger := _UNSUPPORTED_LEVELS.get(_normalize_name(name)):
+        raise ValueError(
+            f"Elle's level {name!r} is not supported. A history that satisfies the stronger level "
+            f"{stronger.replace(' ', '-')} satisfies it too, but a violation of that level may be "
+            "allowed"
+        )
     if suggestion := find_suggestion(name, _LEVELS_BY_NAME):
         raise ValueError(f"unknown level {name!r}: {suggestion.question}")
     known_names = [level.name for level in (*LEVELS, *SESSION_LEVELS)]

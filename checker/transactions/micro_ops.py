@@ -545,7 +545,7 @@ def _invocation_error(op: Op) -> str:
     """Return an error message if `op` does not invoke a transaction, and otherwise ""."""
     if op.f != TXN and not is_micro_op_list(op.value):
         return f"{op.f} is not a transaction: its value must be {EXPECTED_FORMAT}"
-    if op.key is not UNSET:
+    if op.key is not UNSET and op.key is not None:
         key_text = f"key {formatting.format_value(op.key)}"
         return f"unexpected {key_text}: a transaction lists its keys in its micro-operations"
     return ""

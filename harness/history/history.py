@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from io import BytesIO
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError, SourceLocation
@@ -131,6 +131,7 @@ class History:
         possible_nulls: Words in a table that were read as text, but may be its spelling of null.
         value_format: How the file represents values: "json", "cells" for a table, or "text" for a
             table read with `--columns values=text`.
+        unused_fields: The fields of an imported file that were neither used nor declared harmless.
         details: Workload-specific fields of imported events, by event index.
 
     Raises:
@@ -143,6 +144,7 @@ class History:
     assumptions: tuple[str, ...] = ()
     possible_nulls: tuple[str, ...] = ()
     value_format = "json"
+    unused_fields: tuple[str, ...] = ()
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
 
     def __init__(
@@ -199,6 +201,19 @@ class History:
         history.is_time_ordered = columns.is_time_ordered()
         history.encoded = columns.to_encoded()
         return history
+
+    def copy_annotations(self, source: History) -> None:
+        """Take over what is known about a history besides its events.
+
+        Args:
+            source: The history from which this one was derived, event by event.
+        """
+        self.node_states = source.node_states
+        self.assumptions = source.assumptions
+        self.possible_nulls = source.possible_nulls
+        self.value_format = source.value_format
+        self.unused_fields = source.unused_fields
+        self.details = source.details
 
     def line_number(self, index: int) -> int:
         """Return the line of an event in its file, starting at 1.
@@ -317,6 +332,23 @@ class History:
     def end_time(self) -> int:
         """The time of the last event in nanoseconds, or 0 for an empty history."""
         return self.ops[-1].time if self.ops else 0
+
+
+def rename_operations(history: History, rename: Callable[[str], str]) -> History:
+    """Return a history in which each client operation `f` is named `rename(f)`."""
+    columns = history.columns
+    lines = history.line_numbers
+    old_names = {op.f for op in history if op.is_client} if columns is None else columns.f_names
+    names = {f: rename(f) for f in old_names}
+    if all(old == new for old, new in names.items()):
+        return history
+    if columns is None:
+        ops = [replace(op, f=names[op.f]) if op.is_client else op for op in history]
+        renamed = History(ops, line_numbers=lines, is_timed=history.is_timed)
+    else:
+        renamed = History.from_columns(columns.rename_operations(names), line_numbers=lines)
+    renamed.copy_annotations(history)
+    return renamed
 
 
 def _pair_ops(

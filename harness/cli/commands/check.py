@@ -15,6 +15,7 @@ from weaklink.checker.base.limited_check import describe_omission
 from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_VALUE
 from weaklink.checker.lookup import (
     JEPSEN_PREFIX,
+    KEYED_VALUES_MODEL,
     MODEL_ALIASES,
     REGISTER_TRANSACTION_MODEL,
     STALENESS_MODEL,
@@ -25,6 +26,7 @@ from weaklink.checker.lookup import (
     is_custom_model,
     is_register_transaction_model,
 )
+from weaklink.checker.selection import CheckOptions
 from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.durations import parse_duration_option
 from weaklink.harness.base.errors import UserError, suggest_spelling
@@ -52,7 +54,6 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.runner.checking.history_check import (
     ETCD_MODEL,
     LIMIT_HINTS,
-    CheckOptions,
     HistoryCheck,
     HistoryReport,
     UnreadableInputError,
@@ -109,7 +110,7 @@ def parse_check_options(
     Raises:
         UserError: If a flag is invalid or does not apply to the model.
     """
-    if model == "lin-kv":  # Its values are [key value] pairs, unless operations have a key.
+    if model == KEYED_VALUES_MODEL:
         partition_by = partition_by or "key"
     model = MODEL_ALIASES.get(model, model)
     if consistency_models and model == "register":

@@ -26,6 +26,11 @@ DEFAULT_COLUMN_NAMES = {
     "error": ("error", "err", "output.error", "output.err"),
     "node": ("node",),
 }
+# Fields of Jepsen's causal and kafka workloads, and of Maelstrom's counters.
+DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
+# Fields that few checkers read. JSON and EDN supply them by these names, and CSV only by a pair.
+OPTIONAL_FIELDS = ("session", "seq", "position", "observed", *DETAIL_FIELDS)
+MAPPED_FIELDS = (*DEFAULT_COLUMN_NAMES, *OPTIONAL_FIELDS)
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 
 _OPTION_CHOICES = {"unit": tuple(NANOS_PER_UNIT), "values": ("text", "numbers", "json")}
@@ -42,6 +47,7 @@ class ColumnMapping:
         settings: The column for each field, and the options `unit`, `values` and `null`.
         pattern_groups: The glob patterns of `f.NAME`, `type.NAME`, `only.COLUMN` and `skip.COLUMN`,
             by prefix and then by name.
+        ignored: The glob patterns of the unused columns that do not matter.
 
     Raises:
         UserError: If the specification is invalid.
@@ -53,6 +59,7 @@ class ColumnMapping:
 
     def __init__(self, text: str | Path = "") -> None:
         self.settings: dict[str, str] = {}
+        self.ignored: list[str] = []
         self.pattern_groups: dict[str, dict[str, list[str]]] = {
             group: {} for group in _PATTERN_GROUPS
         }
@@ -67,21 +74,24 @@ class ColumnMapping:
                 )
                 self.pattern_groups[group].setdefault(member, []).append(value)
                 continue
-            _require_known(name, (*DEFAULT_COLUMN_NAMES, *_OPTION_CHOICES, "null"), location)
+            if name == "ignore":
+                self.ignored.append(value)
+                continue
+            _require_known(name, (*MAPPED_FIELDS, *_OPTION_CHOICES, "null", "ignore"), location)
             _require_known(value, _OPTION_CHOICES.get(name, (value,)), f"{location}: {name}")
             if self.settings.setdefault(name, value) != value:
                 raise UserError(f"{location}: {name} is given twice")
 
     @property
     def only_renames_operations(self) -> bool:
-        """Whether every pair, if there is any, has the form `f.NEW=OLD`."""
+        """Whether every pair, if there is any, has the form `f.NEW=OLD` or `ignore=NAME`."""
         groups = self.pattern_groups
         return not (self.settings or groups["type"] or groups["only"] or groups["skip"])
 
     @property
     def named_columns(self) -> list[str]:
         """The columns that the pairs refer to."""
-        names = [self.settings.get(field) for field in DEFAULT_COLUMN_NAMES]
+        names = [self.settings.get(field) for field in MAPPED_FIELDS]
         return [*filter(None, names), *self.pattern_groups["only"], *self.pattern_groups["skip"]]
 
     @property
@@ -97,6 +107,10 @@ class ColumnMapping:
         """
         members = self.pattern_groups[group].items()
         return next((name for name, patterns in members if _matches_any(cell, patterns)), None)
+
+    def ignores(self, name: Any) -> bool:
+        """Return whether the user says that the unused column `name` does not matter."""
+        return _matches_any(name, self.ignored)
 
     def accepts_row(self, cells: Mapping[str, Any]) -> bool:
         """Return whether a row passes the `only` and `skip` filters."""

@@ -12,7 +12,7 @@ from msgspec import UNSET
 from msgspec.structs import astuple
 
 from weaklink.harness.base.errors import HistoryError, SourceLocation
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.column_mapping import DETAIL_FIELDS, ColumnMapping
 from weaklink.harness.history.formats.edn import EdnReader
 from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
 from weaklink.harness.history.formats.edn_values import (
@@ -22,7 +22,6 @@ from weaklink.harness.history.formats.edn_values import (
     strip_notation,
 )
 from weaklink.harness.history.formats.general_loader import (
-    DETAIL_FIELDS,
     LenientOp,
     extract_details,
     history_from_rows,
@@ -33,27 +32,35 @@ from weaklink.harness.history.formats.tabular.events import TableEvents
 from weaklink.harness.history.formats.tabular.mapped_table import NON_CLIENTS, VALUE_FIELDS
 from weaklink.harness.history.formats.tabular.record_reader import iter_columns, read_records
 from weaklink.harness.history.history import History, is_large_file, try_build_columnar
-from weaklink.harness.history.op import FAIL, INFO, Op, OpFields
+from weaklink.harness.history.op import FAIL, INFO, NEMESIS, Op, OpFields
 from weaklink.harness.history.values import values_equal
 
 _EDN_FIELDS = frozenset([*Op.__struct_fields__, *DETAIL_FIELDS])
 
 
-def load_edn(data: bytes, source: str, split_key: bool) -> History:
-    """Load an EDN history. With `split_key`, values are `[key value]` pairs."""
-    if is_large_file(data):
-        history = _try_load_columns(data, source, split_key)
-        if history is not None:
-            return history
+def load_edn(data: bytes, source: str, split_key: bool) -> tuple[History, list[Any]]:
+    """Load an EDN history. With `split_key`, values are `[key value]` pairs.
+
+    Returns:
+        The history, and the names of the file's fields, except those that only faults have.
+    """
+    if is_large_file(data) and (loaded := _try_load_columns(data, source, split_key)):
+        return loaded
     rows = list(iter_edn_rows(data, source))
     history = history_from_rows(
         rows, source, split_key, values_include_keys=_all_values_include_keys(rows)
     )
     history.details = extract_details(history, rows)
-    return history
+    return history, sorted(_collect_field_names(fields for _, fields in rows), key=str)
 
 
-def _try_load_columns(data: bytes, source: str, split_key: bool) -> History | None:
+def _collect_field_names(entries: Iterable[dict[Any, Any]]) -> set[Any]:
+    return set().union(*(entry for entry in entries if entry.get("process") != NEMESIS))
+
+
+def _try_load_columns(
+    data: bytes, source: str, split_key: bool
+) -> tuple[History, list[Any]] | None:
     """Load an EDN history straight into columns, or return None if it needs the general loader."""
     # Assume that all values repeat their keys, and start again if one does not.
     for values_include_keys in (True, False):
@@ -64,9 +71,10 @@ def _try_load_columns(data: bytes, source: str, split_key: bool) -> History | No
             continue
         except msgspec.ValidationError:
             return None
-        if history is not None:
-            history.details = events.details
-        return history
+        if history is None:
+            return None
+        history.details = events.details
+        return history, sorted(events.field_names, key=str)
     return None
 
 
@@ -77,13 +85,15 @@ class _KeyNotRepeatedError(Exception):
 class _EdnEvents:
     """The events of an EDN history, with the conversions of `normalize_op` except `split_key`.
 
-    Iterating fills the attributes `lines` and `details`, which are as in `History`.
+    Iterating fills the attributes `lines` and `details`, which are as in `History`, and
+    `field_names`.
     """
 
     def __init__(self, data: bytes, source: str, values_include_keys: bool) -> None:
         self._batches = iter_entry_batches(data, source, _EDN_FIELDS)
         self._values_include_keys = values_include_keys
         self.lines = array("q")
+        self.field_names: set[Any] = set()
         self.details: dict[int, dict[str, Any]] = {}
 
     def __iter__(self) -> Iterator[OpFields]:
@@ -91,6 +101,8 @@ class _EdnEvents:
 
     def _convert_batch(self, batch: EntryBatch) -> list[LenientOp]:
         names = set().union(*batch.entries)
+        if not names <= self.field_names:
+            self.field_names |= _collect_field_names(batch.entries)
         for name in filter(names.__contains__, DETAIL_FIELDS):
             for i, entry in enumerate(batch.entries, len(self.lines)):
                 if name in entry:

@@ -15,12 +15,12 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import HistoryError, SourceLocation, UserError, suggest_spelling
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.column_mapping import DETAIL_FIELDS, ColumnMapping
 from weaklink.harness.history.formats.compression import (
     COMPRESSED_SUFFIXES,
     decompress,
@@ -29,8 +29,8 @@ from weaklink.harness.history.formats.compression import (
 )
 from weaklink.harness.history.formats.file_limits import check_line_lengths, read_history_file
 from weaklink.harness.history.formats.general_loader import (
-    DETAIL_FIELDS,
     event_to_fields,
+    extract_column,
     extract_details,
     history_from_rows,
 )
@@ -46,19 +46,22 @@ from weaklink.harness.history.formats.json_loader import (
     iter_json_rows,
     load_json,
 )
-from weaklink.harness.history.formats.misnamed_fields import (
-    reject_misnamed_results,
-    require_value_field,
-)
-from weaklink.harness.history.formats.tabular.csv_reader import (
-    blank_leading_comments,
-    is_csv,
-    read_csv,
-)
+from weaklink.harness.history.formats.tabular.csv_reader import blank_title_lines, is_csv, read_csv
 from weaklink.harness.history.formats.tabular.record_reader import has_jepsen_fields, read_records
 from weaklink.harness.history.formats.text_encoding import to_utf8
+from weaklink.harness.history.formats.unused_fields import (
+    UnusedFields,
+    require_recorded_values,
+    select_unused_fields,
+)
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.history.history import History, is_large_file, try_build_columnar
+from weaklink.harness.history.history import (
+    History,
+    is_large_file,
+    rename_operations,
+    try_build_columnar,
+)
+from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
     from weaklink.harness.history.formats.tabular.events import TableEvents
@@ -111,7 +114,7 @@ def load_file(
             split_key = True
             notes.append(INDEPENDENT_NOTE)
     check_line_lengths(data, source)
-    data = blank_leading_comments(to_utf8(data))
+    data = blank_title_lines(to_utf8(data))
     if not data or data.isspace():
         raise HistoryError(f"{source}:1: the file is empty", path=source, line=1)
     if format is None:
@@ -160,21 +163,39 @@ def _parse_history(
         return apply_mapping(read_jepsen_log(data.decode(), source, split_key), mapping, source)
     if _needs_table(data, source, format, mapping):
         events = _read_table(data, source, format, mapping, split_key)
-        return _build_history(events, source, split_key=split_key, is_large=is_large_file(data))
+        history = _build_history(events, source, split_key=split_key, is_large=is_large_file(data))
+        history.unused_fields = events.check_unused_columns(history)
+        return history
+    return _load_entries(data, source, format, mapping, split_key)
+
+
+def _load_entries(
+    data: bytes, source: str, format: str, mapping: ColumnMapping, split_key: bool
+) -> History:
+    """Load JSON or EDN whose entries have Jepsen's fields."""
     if format == "edn":
         from weaklink.harness.history.formats.edn_loader import iter_edn_rows, load_edn
 
-        history = apply_mapping(load_edn(data, source, split_key), mapping, source)
-        require_value_field(history, iter_edn_rows(data, source), source)
-        reject_misnamed_results(data, source, format)
-        return history
+        history, names = load_edn(data, source, split_key)
+        read_rows = partial(iter_edn_rows, data, source, select_unused_fields(names, mapping))
+    else:
+        history, names = load_json(data, source, split_key)
+        read_rows = partial(iter_json_rows, data, source)
+        if not set(names).isdisjoint(DETAIL_FIELDS):
+            history.details = extract_details(history, list(read_rows()))
+    history = apply_mapping(history, mapping, source)
 
-    history = apply_mapping(load_json(data, source, split_key), mapping, source)
-    require_value_field(history, iter_json_rows(data, source), source)
-    reject_misnamed_results(data, source, format)
-    # The quotes exclude words such as "weaklink", which would cause all lines to be parsed.
-    if any(f'"{name}"'.encode() in data for name in DETAIL_FIELDS):
-        history.details = extract_details(history, list(iter_json_rows(data, source)))
+    used = {*Op.__struct_fields__, *DETAIL_FIELDS}
+    if not history.is_timed:  # The indices may then be in another order than the lines.
+        used.remove("index")
+    if unused := select_unused_fields([name for name in names if name not in used], mapping):
+        rows = list(read_rows())
+        columns = {str(name): extract_column(history, rows, name) for name in unused}
+        fields = UnusedFields(history, columns, mapping, source)
+        fields.reject_possible_values()
+        fields.reject_possible_context()
+        history.unused_fields = fields.list_names()
+    require_recorded_values(history, read_rows(), source)
     return history
 
 
@@ -221,7 +242,7 @@ def _build_history(events: TableEvents, source: str, *, split_key: bool, is_larg
 def apply_mapping(history: History, mapping: ColumnMapping, source: str) -> History:
     """Apply `--columns` to a history that was read with Jepsen's fields. Raises HistoryError."""
     if mapping.only_renames_operations:
-        return _rename_operations(history, mapping, source)
+        return rename_operations(history, lambda f: mapping.translate("f", f) or f)
     from weaklink.harness.history.formats.tabular.events import TableEvents
 
     rows = []
@@ -235,24 +256,6 @@ def apply_mapping(history: History, mapping: ColumnMapping, source: str) -> Hist
     mapped = _build_history(events, source, split_key=False, is_large=history.columns is not None)
     mapped.node_states = history.node_states
     return mapped
-
-
-def _rename_operations(history: History, mapping: ColumnMapping, source: str) -> History:
-    if not mapping.pattern_groups["f"]:
-        return history
-    columns = history.columns
-    lines = history.line_numbers
-    old_names = {op.f for op in history} if columns is None else columns.f_names
-    names = {f: mapping.translate("f", f) or f for f in old_names}
-    if columns is None:
-        ops = [replace(op, f=names[op.f]) if op.is_client else op for op in history]
-        renamed = History(ops, source=source, line_numbers=lines, is_timed=history.is_timed)
-    else:
-        renamed = History.from_columns(columns.rename_operations(names), line_numbers=lines)
-    renamed.node_states = history.node_states
-    renamed.details = history.details
-    renamed.assumptions = history.assumptions
-    return renamed
 
 
 def detect_format(data: bytes, source: str) -> str:

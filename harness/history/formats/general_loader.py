@@ -14,6 +14,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import HistoryError, SourceLocation, truncate_middle
+from weaklink.harness.history.formats.column_mapping import DETAIL_FIELDS
 from weaklink.harness.history.formats.edn_values import EdnKeyword, strip_notation
 from weaklink.harness.history.formats.missing_fields import EventRow, infer_missing_fields
 from weaklink.harness.history.history import History, validate_op_types
@@ -21,8 +22,6 @@ from weaklink.harness.history.integer_encoding import encode_events, pack_column
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OP_TYPES, Op, OpFields
 from weaklink.harness.history.values import to_json_data
 
-# Fields of Jepsen's causal and kafka workloads, and of Maelstrom's counters.
-DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 _OPTIONAL_FIELDS = frozenset(
     {
         "key",
@@ -118,14 +117,28 @@ def extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, dic
     fields. If the file had only completions, the fields belong to those and not to the synthesized
     invocations.
     """
-    indices: Sequence[int] = range(len(rows))
-    if len(history) > len(rows):
-        indices = [i for i, op in enumerate(history) if op.type != INVOKE]
     details = {
         i: {name: row[name] for name in DETAIL_FIELDS if name in row}
-        for i, (_, row) in zip(indices, rows, strict=False)
+        for i, (_, row) in zip(_locate_rows(history, rows), rows, strict=False)
     }
     return {i: fields for i, fields in details.items() if fields}
+
+
+def extract_column(history: History, rows: Sequence[EventRow], name: str) -> list[Any]:
+    """Return the field `name` of each op's row. A synthesized invocation has its completion's."""
+    column: list[Any] = [None] * len(history)
+    for i, (_, row) in zip(_locate_rows(history, rows), rows, strict=False):
+        column[i] = row.get(name)
+        if len(history) > len(rows) and history.partner[i] >= 0:
+            column[history.partner[i]] = column[i]
+    return column
+
+
+def _locate_rows(history: History, rows: Sequence[EventRow]) -> Sequence[int]:
+    """Return the position in `history` of the op that each row became."""
+    if len(history) > len(rows):
+        return [i for i, op in enumerate(history) if op.type != INVOKE]
+    return range(len(rows))
 
 
 def resolve_times(
@@ -166,8 +179,9 @@ def resolve_times(
 def _invalid_time_error(time: Any, location: SourceLocation) -> HistoryError:
     if time is None:
         return HistoryError.from_location(location, "this operation has no time, but others do")
+    hint = ". If times are in seconds, use --columns unit=s" if type(time) is float else ""
     return HistoryError.from_location(
-        location, f"time is {time!r}; it must be a non-negative integer"
+        location, f"time is {time!r}; it must be a non-negative integer{hint}"
     )
 
 

@@ -37,13 +37,42 @@ from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
 HEAD_BYTES = 65536  # How much of a file is examined to recognize its format and fields.
 JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _LENIENT_DECODER = msgspec.json.Decoder(LenientOp)
+_MEMBERS_DECODER = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _ARRAY_DECODER = msgspec.json.Decoder(list[msgspec.Raw])
 
 
-def load_json(data: bytes, source: str, split_key: bool) -> History:
-    """Load JSON Lines or a JSON array. With `split_key`, values are `[key value]` pairs."""
+class _StrictOp(Op, frozen=True, forbid_unknown_fields=True):
+    """An `Op` that fails to decode if the entry has another field."""
+
+
+class _StrictLenientOp(LenientOp, forbid_unknown_fields=True):
+    """A `LenientOp` that fails to decode if the entry has another field."""
+
+
+def load_json(data: bytes, source: str, split_key: bool) -> tuple[History, list[str]]:
+    """Load JSON Lines or a JSON array. With `split_key`, values are `[key value]` pairs.
+
+    Returns:
+        The history, and names that include those of all the file's fields that `Op` does not have.
+    """
     is_array = JSON_ARRAY_START.match(data) is not None
     is_native = not is_array and _has_native_fields(data)
+    op_type = _StrictOp if is_native else _StrictLenientOp
+    if not is_array and (history := try_load_columnar(data, source, op_type, split_key=split_key)):
+        return history, list(next(iter_first_records(data), ()))
+    history = _load_known_fields(data, source, split_key, is_array=is_array, is_native=is_native)
+    names: dict[str, msgspec.Raw] = {}
+    for line, text in _split_json_records(data, source):
+        try:
+            names |= _MEMBERS_DECODER.decode(text)
+        except JSON_DECODE_ERRORS as error:
+            raise json_decode_error(error, text, SourceLocation(source, line)) from None
+    return history, list(names)
+
+
+def _load_known_fields(
+    data: bytes, source: str, split_key: bool, *, is_array: bool, is_native: bool
+) -> History:
     op_type = Op if is_native else LenientOp
     if not is_array and (history := try_load_columnar(data, source, op_type, split_key=split_key)):
         return history

@@ -12,6 +12,7 @@ from weaklink.harness.history.values import values_equal
 
 EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
 
+NO_PROCESSES_NOTE = "no operation has a process"
 ONLY_COMPLETIONS_NOTE = (
     "the history has only completions: assuming that each operation was invoked as early as "
     "possible"
@@ -42,7 +43,7 @@ def infer_missing_fields(
     """
     clients = [fields for _, fields in rows if fields.get("process") not in (NEMESIS, WATCH)]
     for fields in clients:
-        if fields.get("f") is None and _is_txn(fields.get("value")):
+        if fields.get("f") is None and is_txn(fields.get("value")):
             fields["f"] = "txn"
     types = [fields.get("type") for fields in clients]
     has_invocations = INVOKE in types
@@ -60,7 +61,7 @@ def infer_missing_fields(
         else:
             _assign_processes(clients)
             assignment = "one process per operation"
-        assumptions = (f"no operation has a process: assuming {assignment}",)
+        assumptions = (f"{NO_PROCESSES_NOTE}: assuming {assignment}",)
 
     if has_invocations or not clients:
         return rows, assumptions
@@ -123,7 +124,7 @@ def _with_time(row: EventRow, time: Any) -> EventRow:
     return line_number, fields | ({} if time is None else {"time": time})
 
 
-def _is_txn(value: Any) -> bool:
+def is_txn(value: Any) -> bool:
     """Return whether a value is a non-empty list of `[f, key, value]` micro-operations."""
     is_list = isinstance(value, list) and bool(value)
     return is_list and all(isinstance(part, list) and len(part) == 3 for part in value)

@@ -14,7 +14,7 @@ from pathlib import Path
 from traceback import extract_tb
 from typing import Any, TypeVar
 
-from msgspec import UNSET, Struct
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.ambiguous_null import find_ambiguous_null
@@ -32,23 +32,20 @@ from weaklink.checker.base.limited_check import (
     reach_verdict,
 )
 from weaklink.checker.linearizability import initial_state
-from weaklink.checker.linearizability.checker import KeyProgressCallback, LinearizabilityChecker
+from weaklink.checker.linearizability.checker import KeyProgressCallback
 from weaklink.checker.lookup import (
-    STALENESS_MODEL,
-    ZOOKEEPER_MODEL,
-    build_workload_checker,
     find_model,
     is_custom_model,
     is_register_transaction_model,
     suggest_level_options,
 )
 from weaklink.checker.models.base import Model
+from weaklink.checker.selection import CheckOptions, adapt_history, build_checker
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
 from weaklink.harness.contracts.checker import (
-    Checker,
     CheckResult,
     CheckStages,
     Detail,
@@ -59,12 +56,10 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.import_assumptions import describe_assumptions
-from weaklink.harness.history.formats.missing_fields import ONLY_COMPLETIONS_NOTE
 from weaklink.harness.history.history import History
 from weaklink.harness.history.micro_op_text import is_plain_op
-from weaklink.harness.history.op import INVOKE, OK, Op
+from weaklink.harness.history.op import INVOKE, OK
 from weaklink.harness.store import history_loader
 
 T = TypeVar("T")
@@ -75,41 +70,6 @@ ETCD_MODEL = "etcd"  # The model shown for reports of etcd's robustness tests.
 LIMIT_HINTS = ("raise --timeout", "raise --memory-limit")
 _WORKLOADS_NAMED_LIKE_LEVELS = ("causal", "sequential")
 _EXIT_CODES = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_FAILED, Verdict.UNKNOWN: EXIT_UNKNOWN}
-
-
-class CheckOptions(Struct, frozen=True):
-    """How to read and check a history file.
-
-    Attributes:
-        model: The name of a model or workload, optionally followed by ":" and its argument.
-        time_limit: The time limit for each history, in nanoseconds.
-        memory_limit: The checker's memory limit, in bytes.
-        partition_by: "" checks each key separately if operations have a `key`. "key" also splits
-            values of the form `[key value]`, as written by jepsen.independent. "none" treats the
-            whole history as one object.
-        max_staleness: The maximum staleness of a read, in nanoseconds. None means no limit.
-        max_staleness_versions: The same limit as a number of versions.
-        jobs: The number of checker processes.
-        require_unique_values: Whether each written value must be unique.
-        cas_mismatch: Whether a failed compare-and-set means that the value did not match.
-        checker_options: Keyword arguments for a transaction checker.
-        columns: The meaning of the fields or columns in the file.
-        show_linearization: Whether to print a linearization of a valid history.
-    """
-
-    model: str
-    time_limit: int
-    memory_limit: int
-    partition_by: str = ""
-    max_staleness: int | None = None
-    max_staleness_versions: int | None = None
-    jobs: int = 1
-    require_unique_values: bool = False
-    cas_mismatch: bool = False
-    checker_options: dict[str, str] = {}
-    columns: ColumnMapping | None = None
-    show_linearization: bool = False
-    accept_gaps: tuple[str, ...] = ()
 
 
 class HistoryReport(Struct, frozen=True, omit_defaults=True):
@@ -326,10 +286,9 @@ class HistoryCheck:
             if (result := checker.check(history, self._budget)).verdict == Verdict.INVALID:
                 self._node_failures[name] = result
         try:
-            options = _match_initial_value(self._options, history)
-            checker = build_checker(options, history.value_format, on_progress)
+            checker = build_checker(self._options, history, on_progress)
             self.checker_name = checker.name
-            if is_register_transaction_model(options.model) and _has_only_plain_ops(history):
+            if is_register_transaction_model(self._options.model) and _has_only_plain_ops(history):
                 self.checker_name = "consistency"  # As in the `register` workload.
             stages = iter_check_stages(checker, history, self._budget)
             result = next(stages)
@@ -436,53 +395,13 @@ def check_etcd_report(
     return report, result
 
 
-def build_checker(
-    options: CheckOptions, value_format: str, on_progress: KeyProgressCallback
-) -> Checker:
-    """Build the checker for the model that `--model` selected.
-
-    `value_format` is the notation of the history's values, such as "json". `on_progress` receives
-    the number of keys checked so far and their total.
-    """
-    if options.model == STALENESS_MODEL:
-        from weaklink.checker.bounded_staleness import BoundedStalenessChecker
-
-        return BoundedStalenessChecker(
-            bound=options.max_staleness,
-            versions=options.max_staleness_versions,
-            memory_limit=options.memory_limit,
-        )
-    if options.model == ZOOKEEPER_MODEL:
-        from weaklink.checker.zookeeper import ZooKeeperChecker
-
-        return ZooKeeperChecker()
-    if workload := build_workload_checker(options.model, options.checker_options, value_format):
-        return workload
-    return LinearizabilityChecker(
-        find_model(options.model, options.checker_options, value_format),
-        split=None if options.partition_by == "none" else "key",
-        memory_limit=options.memory_limit,
-        require_unique_values=options.require_unique_values,
-        cas_mismatch=options.cas_mismatch,
-        imported=True,
-        jobs=options.jobs,
-        on_progress=on_progress,
-        find_linearization=options.show_linearization,
-    )
-
-
 def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]:
     """Read a history, and return it with a sentence for each assumption made about the file."""
     path = STDIN_PATH if file == "-" else _resolve_history_path(file)
     history = history_loader.load(
         path, split_key=options.partition_by == "key", columns=options.columns
     )
-    if is_register_transaction_model(options.model) and not options.partition_by:
-        history = _split_keyed_reads_and_writes(history)
-    if options.model == ZOOKEEPER_MODEL:
-        from weaklink.checker.zookeeper.committed_log import validate_history_fields
-
-        validate_history_fields(history, path / "history.jsonl" if path.is_dir() else path)
+    history = adapt_history(history, options, path / "history.jsonl" if path.is_dir() else path)
     model = find_model(options.model, options.checker_options, history.value_format)
     # Workload checkers are not models, and interpret only the default errors.
     errors = getattr(model, "informative_errors", Model.informative_errors)
@@ -493,49 +412,6 @@ def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]
 
 def _has_only_plain_ops(history: History) -> bool:
     return all(is_plain_op(op) for op in history.ops if op.is_client and op.type == INVOKE)
-
-
-def _split_keyed_reads_and_writes(history: History) -> History:
-    """Split the values of plain reads and writes, if every recorded value is a pair.
-
-    That includes the invocations of reads, which jepsen.independent records as `[key nil]`.
-    """
-    has_invocations = ONLY_COMPLETIONS_NOTE not in history.assumptions
-    recorded = (op for op in history.ops if has_invocations or op.type != INVOKE)
-    if not all(_has_keyed_value(op) for op in recorded if op.is_client):
-        return history
-    ops = []
-    for op, partner in zip(history.ops, history.partner, strict=True):
-        if not op.is_client:
-            ops.append(op)
-        elif op.value is None:  # The loader made up this invocation of a read.
-            ops.append(replace(op, key=history.ops[partner].value[0]))
-        else:
-            ops.append(replace(op, key=op.value[0], value=op.value[1]))
-    split = History(
-        ops,
-        node_states=history.node_states,
-        line_numbers=history.line_numbers,
-        is_timed=history.is_timed,
-    )
-    split.value_format = history.value_format
-    split.assumptions = (*history.assumptions, "reading values as [key value] pairs")
-    return split
-
-
-def _has_keyed_value(op: Op) -> bool:
-    is_pair = isinstance(op.value, list) and len(op.value) == 2
-    return is_pair and op.key is UNSET and is_plain_op(op)
-
-
-def _match_initial_value(options: CheckOptions, history: History) -> CheckOptions:
-    """Return the options with the numbers of the initial value spelled as in the history."""
-    checker_options = {
-        name: initial_state.match_number_types(text, history) if name == "initial" else text
-        for name, text in options.checker_options.items()
-    }
-    model = initial_state.match_initial_value(options.model, history)
-    return replace(options, model=model, checker_options=checker_options)
 
 
 def _resolve_history_path(file: str) -> Path:

@@ -10,7 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.builders.histories import build_history, ok_op
 from tests.support.paths import ROOT
+from weaklink import CheckResult, HistoryRecorder, Op, TransactionChecker, check
+from weaklink.checker.lookup import MODEL_ALIASES, list_model_names
+from weaklink.harness.base.errors import UserError
 
 LIBRARY_GUIDE = ROOT / "docs/how-to/python-api.md"
 
@@ -115,3 +119,37 @@ print(sorted(heavy), sorted(n for n in sys.modules if n.startswith(
 from weaklink import *
 """
     assert run_python(project, "-c", code).split() == ["[]", "[]"]
+
+
+def record_write_skew() -> list[Op]:
+    recorder = HistoryRecorder()
+    for read, written in ("pq", "qp"):
+        with recorder.op("txn", [["r", read, None], ["w", written, 1]], key=None):
+            pass
+    return recorder.ops
+
+
+def test_check_takes_transaction_models_and_checkers() -> None:
+    ops = record_write_skew()
+    for model in ("rw-register", "txn-rw-register", TransactionChecker("serializable")):
+        assert check(ops, model).verdict == "invalid"
+    assert check(ops, "rw-register:snapshot-isolation").verdict == "valid"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("model", [*list_model_names(), *MODEL_ALIASES])
+def test_check_takes_every_model_of_the_command(model: str) -> None:
+    model += ":2" if model == "zookeeper-barrier" else ""
+    assert isinstance(check([], model), CheckResult)
+
+
+@pytest.mark.parametrize(("bound", "verdict"), [("1s", "valid"), ("1ns", "invalid")])
+def test_check_takes_a_bound_on_staleness(bound: str, verdict: str) -> None:
+    history = build_history(ok_op(0, 1, 0, "write", 5), ok_op(500, 501, 1, "READ", None))
+    assert check(history, "bounded-staleness", max_staleness=bound).verdict == verdict
+
+
+@pytest.mark.parametrize("name", ["PL-CS", "cursor-stability", "ROLA", "1SR", "PL-3U"])
+def test_an_unsupported_level_of_elle_is_named_as_such(name: str) -> None:
+    with pytest.raises(UserError, match=f"Elle's level '{name}' is not supported"):
+        check([], f"list-append:{name}")

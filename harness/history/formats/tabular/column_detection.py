@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import re
+import shlex
 
-from weaklink.harness.history.formats.column_mapping import DEFAULT_COLUMN_NAMES, ColumnMapping
+from weaklink.harness.history.formats.column_mapping import (
+    DEFAULT_COLUMN_NAMES,
+    MAPPED_FIELDS,
+    OPTIONAL_FIELDS,
+    ColumnMapping,
+)
 from weaklink.harness.history.formats.table_cells import is_null, parse_boolean
 from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
 from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
 from weaklink.harness.history.formats.tabular.table import HistoryTable, normalize_column_name
+from weaklink.harness.history.formats.unused_fields import select_unused_fields
 
 _COMPLETION_WORDS = frozenset({"return", "response", "complete", "completion", "end"})
 _OUTCOME_NAME = re.compile(
@@ -46,9 +53,7 @@ def _find_columns(table: MappedTable) -> None:
     The user's `--columns` mapping takes precedence over the default column names.
     """
     explicit = {
-        field: name
-        for field, name in table.mapping.settings.items()
-        if field in DEFAULT_COLUMN_NAMES
+        field: name for field, name in table.mapping.settings.items() if field in MAPPED_FIELDS
     }
     for name in table.mapping.named_columns:
         if name not in table.column_names:
@@ -69,6 +74,7 @@ def _find_columns(table: MappedTable) -> None:
             columns[field] = explicit[field]
         elif candidates and field not in explicit:
             columns[field] = unassigned.pop(candidates[0])
+    columns |= {field: explicit[field] for field in OPTIONAL_FIELDS if explicit.get(field)}
 
     required = ["f", "start", "end"]
     if not {"start", "end"} & set(columns) and {"type", "phase"} & set(columns):
@@ -130,19 +136,19 @@ def reject_possible_outcomes(table: MappedTable) -> None:
         return
     names = [
         name
-        for name in list_unused_columns(table)
+        for name in select_unused_fields(list_unused_columns(table), table.mapping)
         if not all(map(is_null, table.data.columns[name]))
     ]
-    recognized = table.field_columns.get("type", "")
-    if recognized:
+    if "type" in table.field_columns:
         names = [name for name in names if _OUTCOME_NAME.search(normalize_column_name(name))]
     if names:
         candidates = " or ".join(map(repr, names))
         name = names[0] if len(names) == 1 else "NAME"
+        ignore = shlex.quote(",".join(f"ignore={name}" for name in names))
         raise table.table_error(
             f"cannot tell whether {candidates} is the outcome of an operation. If it is, use "
             f"--columns type={name}, or error={name} if it is empty after a success. Otherwise, "
-            f"use --columns type={recognized}"
+            f"use --columns {ignore}"
         )
 
 

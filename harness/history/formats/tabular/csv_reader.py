@@ -15,26 +15,46 @@ from weaklink.harness.history.formats.tabular.table import HistoryTable, normali
 _QUOTING_HINT = 'Enclose a cell that contains quotes in "...", and double the quotes inside it'
 _DECIMAL_COMMA = re.compile(r"-?\d+,\d+")
 _LEADING_COMMENTS = re.compile(rb"(?:#[^\n{]*\n)+")
+_MAX_TITLE_LINES = 10
+_HEAD_BYTES = 65536
 
 
-def blank_leading_comments(data: bytes) -> bytes:
-    """Replace the comments before a CSV header, such as PowerShell's `#TYPE`, with empty lines."""
+def blank_title_lines(data: bytes) -> bytes:
+    """Replace what precedes a CSV header with empty lines: comments, a title, or Excel's `sep=`."""
     comments = _LEADING_COMMENTS.match(data)
-    if comments and is_csv(data[comments.end() :][:65536].decode(errors="replace")):
+    if comments and is_csv(data[comments.end() :][:_HEAD_BYTES].decode(errors="replace")):
         return b"\n" * comments[0].count(b"\n") + data[comments.end() :]
+    if data[:_HEAD_BYTES].lstrip()[:1] in b"{[(":  # JSON or EDN.
+        return data
+    offset = 0
+    for count, line in enumerate(data[:_HEAD_BYTES].split(b"\n")[: _MAX_TITLE_LINES + 1]):
+        names = _split_header(line.decode(errors="replace"))
+        if sum(map(_is_known_column, names)) >= 2:
+            return b"\n" * count + data[offset:] if count else data
+        if sum(map(bool, names)) >= 3:  # A title has no more cells than a label and its text.
+            break
+        offset += len(line) + 1
     return data
+
+
+def _split_header(line: str) -> list[str]:
+    return [
+        normalize_column_name(name.strip('" \r')) for name in line.split(_guess_delimiter(line))
+    ]
+
+
+def _is_known_column(name: str) -> bool:
+    return any(name in defaults for defaults in DEFAULT_COLUMN_NAMES.values())
 
 
 def is_csv(text: str) -> bool:
     """Return whether `text` appears to start with a CSV header."""
-    first, second, *_ = [*text[:65536].lstrip().splitlines(), "", ""]
+    first, second, *_ = [*text[:_HEAD_BYTES].lstrip().splitlines(), "", ""]
     delimiter = _guess_delimiter(first)
-    names = [normalize_column_name(name.strip('" ')) for name in first.split(delimiter)]
+    names = _split_header(first)
     if len(names) < 3 or not all(re.fullmatch(r"(?:[^\W\d][^:\[]*)?", name) for name in names):
         return False
-    has_known_column = any(
-        name in defaults for name in names for defaults in DEFAULT_COLUMN_NAMES.values()
-    )
+    has_known_column = any(map(_is_known_column, names))
     return has_known_column or second.count(delimiter) >= first.count(delimiter)
 
 

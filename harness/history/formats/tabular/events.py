@@ -9,25 +9,23 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.harness.base.errors import HistoryError, truncate_middle
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.general_loader import DETAIL_FIELDS
-from weaklink.harness.history.formats.table_cells import (
-    NULL_WORDS,
-    is_empty,
-    is_null,
-    parse_boolean,
+from weaklink.harness.history.formats.column_mapping import (
+    DETAIL_FIELDS,
+    OPTIONAL_FIELDS,
+    ColumnMapping,
 )
+from weaklink.harness.history.formats.table_cells import is_empty, is_null, parse_boolean
 from weaklink.harness.history.formats.tabular.column_detection import (
     list_unused_columns,
     map_columns,
     reject_possible_outcomes,
 )
-from weaklink.harness.history.formats.tabular.mapped_table import EXTRA_OP_FIELDS, NON_CLIENTS
-from weaklink.harness.history.formats.tabular.op_kinds import (
-    READ_OPS,
-    VALUELESS_OPS,
-    is_read_only_txn,
+from weaklink.harness.history.formats.tabular.mapped_table import (
+    EXTRA_OP_FIELDS,
+    NON_CLIENTS,
+    VALUE_FIELDS,
 )
+from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS, is_read_only_txn
 from weaklink.harness.history.formats.tabular.row_selection import select_rows
 from weaklink.harness.history.formats.tabular.schedule import build_schedule
 from weaklink.harness.history.formats.tabular.table import HistoryTable, take_rows
@@ -36,6 +34,8 @@ from weaklink.harness.history.formats.tabular.value_syntax import (
     find_possible_nulls,
     infer_value_syntax,
 )
+from weaklink.harness.history.formats.unused_fields import UnusedFields, select_unused_fields
+from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields, ProcessId
 from weaklink.harness.history.values import values_equal
 
@@ -74,18 +74,20 @@ class TableEvents:
         self.field_columns = table.field_columns
         values = mapping.settings.get("values", "json" if data.is_typed else "")
         self.value_format = values if values in ("text", "json") else "cells"
+        self._optional_fields = [field for field in OPTIONAL_FIELDS if field in self.field_columns]
 
-        self._require_value_columns()
-        reject_possible_outcomes(table)
         if indeterminate := self._count_indeterminate():
             table.notes.append(
                 f"operations that may or may not have taken effect: {indeterminate:,}"
             )
 
     def __iter__(self) -> Iterator[OpFields]:
-        if self._table.list_extra_fields() or self._schedule.process_names:
+        if self._has_extra_fields() or self._schedule.process_names:
             return self._iter_with_extra_fields()
         return self._iter_mapped_fields()
+
+    def _has_extra_fields(self) -> bool:
+        return bool(self._optional_fields or self._table.list_extra_fields())
 
     def _iter_with_extra_fields(self) -> Iterator[OpFields]:
         for event, extra in zip(self._iter_mapped_fields(), self._iter_extra_fields(), strict=True):
@@ -96,12 +98,16 @@ class TableEvents:
 
     def _iter_extra_fields(self) -> Iterator[dict[str, Any]]:
         names = self._table.list_extra_fields()
+        readers = create_value_readers(self._table, self._syntax, self._optional_fields)
         schedule = self._schedule
         for row, type_ in zip(schedule.rows, schedule.types, strict=True):
             extra = {}
             if names:
                 record = self._table.data.records[row]
                 extra = {name: record[name] for name in names if name in record}
+            for field, read in zip(self._optional_fields, readers, strict=True):
+                if self._table.has_cell(row, field):
+                    extra[field] = read(row)
             if type_ == INVOKE and schedule.processes[row] in schedule.process_names:
                 extra["process_name"] = schedule.process_names[schedule.processes[row]]
             yield extra
@@ -114,7 +120,7 @@ class TableEvents:
         keys = table.map_rows(table.read_key, "key")
         nodes = table.map_rows(table.read_node, "node")
         errors = table.map_rows(table.read_error, "error")
-        read_value, read_output, read_old = create_value_readers(table, self._syntax)
+        read_value, read_output, read_old = create_value_readers(table, self._syntax, VALUE_FIELDS)
         has_output = "output" in table.field_columns
         has_old = "old" in table.field_columns
         pending: dict[ProcessId, tuple[int, Any, Any]] = {}  # The row, value and argument.
@@ -181,11 +187,28 @@ class TableEvents:
     def extract_details(self) -> dict[int, dict[str, Any]]:
         """Return the optional Jepsen fields, such as `link`, by the index of their event."""
         details: dict[int, dict[str, Any]] = {}
-        if self._table.list_extra_fields():
+        if self._has_extra_fields():
             for index, extra in enumerate(self._iter_extra_fields()):
                 for name in extra.keys() & DETAIL_FIELDS:
                     details.setdefault(index, {})[name] = extra[name]
         return details
+
+    def check_unused_columns(self, history: History) -> tuple[str, ...]:
+        """Return the names of the columns that `history`, built from these events, does not use.
+
+        Raises:
+            HistoryError: If one of them could be a field that the history lacks.
+        """
+        table = self._table
+        columns = {}
+        for name in select_unused_fields(list_unused_columns(table), table.mapping):
+            cells = take_rows(table.data.columns[name], self._schedule.rows)
+            columns[name] = [None if is_null(cell) else cell for cell in cells]
+        unused = UnusedFields(history, columns, table.mapping, table.data.source)
+        unused.reject_possible_values()
+        reject_possible_outcomes(table)
+        unused.reject_possible_context()
+        return unused.list_names()
 
     def list_assumptions(self) -> tuple[str, ...]:
         """Return the notes, including those that result from iterating."""
@@ -257,41 +280,3 @@ class TableEvents:
         return self._table.row_error(
             row, f"this row has no {self._table.field_columns['key']}, but others do"
         )
-
-    def _require_value_columns(self) -> None:
-        """Raise HistoryError if the table's column of values was probably not recognized.
-
-        This applies only if the table has columns that were not used. The signs are that operations
-        need a value but no value column was found, or that every successful read returned nothing.
-        """
-        table = self._table
-        unused_columns = list_unused_columns(table)
-        if not unused_columns:
-            return
-        fs = self._schedule.fs
-        known_fields = {*table.field_columns, *table.mapping.settings}
-        rows = zip(fs, self._schedule.processes, strict=True)
-        client_fs = (f for f, process in rows if f and process not in NON_CLIENTS)
-        if "value" not in known_fields and not VALUELESS_OPS.issuperset(client_fs):
-            raise table.table_error(
-                "cannot find the `value` column. Specify it with --columns value=NAME"
-            )
-        if "output" in known_fields or READ_OPS.isdisjoint(fs):
-            return
-
-        reads = (value for _, _, _, type_, f, value, *_ in self if type_ == OK and f in READ_OPS)
-        has_only_null_reads = next(reads, UNSET) is None and all(value is None for value in reads)
-        if has_only_null_reads and (names := list(filter(self._may_hold_results, unused_columns))):
-            raise table.table_error(
-                f"no read has a value. If the results are in {' or '.join(names)}, use "
-                f"{_OUTPUT_HINT}. If every read returned null, use --columns output= instead"
-            )
-
-    def _may_hold_results(self, name: str) -> bool:
-        """Return whether a column has data for reads, and at most a placeholder for invocations."""
-        cells = self._table.data.columns[name]
-        before = set()
-        if "start" not in self._table.field_columns:
-            before = self._schedule.find_event_cells(cells, INVOKE, set(self._schedule.fs))
-        after = self._schedule.find_event_cells(cells, OK, {*READ_OPS, ""}) - before
-        return len(before - NULL_WORDS - {""}) <= 1 and not all(map(is_null, after))

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import chain
 from typing import Any
 
 from msgspec import UNSET, json
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.general_loader import DETAIL_FIELDS
+from weaklink.harness.history.formats.column_mapping import DETAIL_FIELDS, ColumnMapping
 from weaklink.harness.history.formats.table_cells import is_empty, is_null, parse_boolean, parse_key
+from weaklink.harness.history.formats.tabular.op_kinds import normalize_op_name
 from weaklink.harness.history.formats.tabular.table import HistoryTable
 from weaklink.harness.history.op import (
     FAIL,
@@ -28,7 +30,7 @@ from weaklink.harness.history.values import format_key_name
 
 VALUE_FIELDS = "value", "output", "old"
 NON_CLIENTS = NEMESIS, WATCH
-# The last fields of an op, such as `session`. They are not mapped, but copied from JSON and EDN.
+# The last fields of an op, such as `session`. They are copied from JSON and EDN.
 EXTRA_OP_FIELDS = Op.__struct_fields__[Op.__struct_fields__.index("node") + 1 :]
 _TYPE_SYNONYMS = {
     word: type_
@@ -40,6 +42,9 @@ _TYPE_SYNONYMS = {
     }.items()
     for word in words.split()
 }
+_NUMBER = re.compile(r"-?\d[\d.,]*")
+_GROUPED_NUMBER = re.compile(r"-?[1-9]\d{0,2}(?:[.,]\d{3})+")
+_SHORT_INTEGER = re.compile(r"-?\d{1,3}")
 _INDETERMINATE_ERRORS = ("timeout", "connection-lost", "unknown")
 
 
@@ -92,6 +97,7 @@ class MappedTable:
         if not self.data.is_typed:
             return []
         unmapped = self.data.columns.keys() - self.field_columns.values()
+        unmapped -= self.mapping.settings.keys()
         return [name for name in (*EXTRA_OP_FIELDS, *DETAIL_FIELDS) if name in unmapped]
 
     def map_rows(self, read: Callable[[int], Any], *fields: str) -> list[Any]:
@@ -120,14 +126,10 @@ class MappedTable:
                 columns[name] = [empty if str(cell) == text else cell for cell in columns[name]]
 
     def read_f(self, row: int) -> str:
-        """Return a row's operation name as `--columns` maps it, or "" if it has none.
-
-        `GET` and `Get` become `get`, but a name such as `getData` is kept.
-        """
+        """Return a row's operation name as `--columns` maps it, or "" if it has none."""
         if is_empty(cell := self.get_cell(row, "f")):
             return ""
-        name = str(cell)
-        return self.mapping.translate("f", cell) or (name if name[0].islower() else name.lower())
+        return self.mapping.translate("f", cell) or normalize_op_name(str(cell))
 
     def read_key(self, row: int) -> Any:
         if is_empty(cell := self.get_cell(row, "key")):
@@ -209,6 +211,30 @@ class MappedTable:
             f"took effect, {fail} if it certainly did not, or {info} if the outcome is "
             f"unknown{hint}",
         )
+
+    def reject_grouped_digits(self, *fields: str) -> None:
+        """Raise HistoryError if the numbers for `fields` may have thousands separators.
+
+        That is so if every point precedes three digits, and only numbers below 1000 have none.
+        """
+        columns = [] if self.data.is_typed else self.get_present_columns(*fields)
+        numbers = (cell for cell in chain(*columns) if cell and _NUMBER.fullmatch(cell))
+        grouped = plain = ""
+        for cell in numbers:
+            if _GROUPED_NUMBER.fullmatch(cell):
+                grouped = grouped or cell
+            elif _SHORT_INTEGER.fullmatch(cell):
+                plain = plain or cell.lstrip("-0")
+            else:
+                return
+        if grouped and plain:
+            row = next(column.index(grouped) for column in columns if grouped in column)
+            raise self.row_error(
+                row,
+                f"cannot tell whether {grouped} has a thousands separator or a decimal point, "
+                f"because other numbers, such as {plain}, have neither. Save the numbers without "
+                "thousands separators, or all with the same number of decimals",
+            )
 
     def is_invocation(self, phase: Any) -> bool:
         """Return whether a phase means `invoke`. A pattern for outcomes does not change that."""

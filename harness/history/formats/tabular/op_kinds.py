@@ -18,3 +18,8 @@ def is_read_only_txn(value: Any) -> bool:
     return is_list and all(
         isinstance(part, list) and len(part) == 3 and part[0] == "r" for part in value
     )
+
+
+def normalize_op_name(name: str) -> str:
+    """Convert `GET` and `Get` to `get`, but keep a name such as `getData`."""
+    return name if name[:1].islower() else name.lower()

@@ -30,6 +30,8 @@ def has_jepsen_fields(records: Iterable[dict[Any, Any]]) -> bool:
         return True
     if record.get("type") not in OP_TYPES or isinstance(record.get("process"), str):
         return False
+    if isinstance(record.get("time"), float | str):  # Seconds, or a date.
+        return False
     names = {normalize_column_name(str(name)) for name in record}
     fields = {field for field, known in DEFAULT_COLUMN_NAMES.items() if names.intersection(known)}
     if record["type"] != INVOKE and {"start", "end"} <= fields:

@@ -11,6 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.history.formats.missing_fields import NO_PROCESSES_NOTE
 from weaklink.harness.history.formats.tabular.mapped_table import NON_CLIENTS, MappedTable
 from weaklink.harness.history.formats.tabular.table import take_rows
 from weaklink.harness.history.formats.tabular.times import read_times
@@ -71,7 +72,7 @@ def build_schedule(table: MappedTable) -> TableSchedule:
 def _read_processes(table: MappedTable) -> tuple[list[ProcessId], dict[ProcessId, str]]:
     """Return each row's process number, and the names of the clients that had to be numbered."""
     if "process" not in table.field_columns:
-        table.notes.append("no `process` column: assuming one process per operation")
+        table.notes.append(f"{NO_PROCESSES_NOTE}: assuming one process per operation")
         return list(table.data.rows), {}
     names = table.get_text_column("process")
     clients = [name for name in dict.fromkeys(names) if name not in NON_CLIENTS]

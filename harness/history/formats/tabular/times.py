@@ -32,6 +32,8 @@ def read_times(table: MappedTable, fields: Sequence[str]) -> list[list[Any]]:
     if fields[0] not in table.field_columns:
         return [table.get_column(fields[0])]
     shapes = set().union(*(find_shapes(table.get_text_column(field)) for field in fields))
+    if shapes:
+        table.reject_grouped_digits(*fields)
     has_fractions = any("." in shape or "e-" in shape.lower() for shape in shapes)
     unit = _infer_time_units(table, fields, has_fractions=has_fractions)
     if len({bool(_TIME_ZONE.search(shape)) for shape in shapes if ":" in shape}) > 1:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Any
 
@@ -16,15 +16,17 @@ from weaklink.harness.history.formats.table_cells import (
     is_empty,
     parse_numeral,
 )
-from weaklink.harness.history.formats.tabular.mapped_table import VALUE_FIELDS, MappedTable
+from weaklink.harness.history.formats.tabular.mapped_table import MappedTable
 from weaklink.harness.history.formats.tabular.value_syntax import ValueSyntax
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 
 
-def create_value_readers(table: MappedTable, syntax: ValueSyntax) -> list[Callable[[int], Any]]:
-    """Return a reader for each of the VALUE_FIELDS. They share one cache of parsed cells."""
+def create_value_readers(
+    table: MappedTable, syntax: ValueSyntax, fields: Iterable[str]
+) -> list[Callable[[int], Any]]:
+    """Return a reader for each of `fields`. They share one cache of parsed cells."""
     parse = _create_cell_parser(syntax.dialect, ())
-    return [_create_value_reader(table, syntax, field, parse) for field in VALUE_FIELDS]
+    return [_create_value_reader(table, syntax, field, parse) for field in fields]
 
 
 def _create_value_reader(

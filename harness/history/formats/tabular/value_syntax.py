@@ -53,6 +53,8 @@ def infer_value_syntax(table: MappedTable, schedule: TableSchedule) -> ValueSynt
     mode = table.mapping.settings.get("values")
     if mode in ("text", "json"):
         return ValueSyntax(infer_table_dialect(table, schedule.fs))
+    if not ARITHMETIC_OPS.union({"add"}).isdisjoint(schedule.fs):
+        table.reject_grouped_digits(*VALUE_FIELDS)
     spaced_texts = _restore_whitespace(table, schedule)
     dialect = infer_table_dialect(table, schedule.fs)
     dialect.plain_texts = spaced_texts | _find_non_null_words(table, schedule, dialect)

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from weaklink.checker.lookup import jepsen_workload_names
+from weaklink.checker.selection import build_checker
 from weaklink.checker.workloads import WORKLOAD_CHECKERS
 from weaklink.harness.cli.commands.check import parse_check_options
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.runner.checking.history_check import build_checker
 from weaklink.harness.store.history_loader import load
 
 VALID = "valid"
@@ -40,7 +40,7 @@ def check_ops(directory: Path, model: str, *ops: str, split_key: bool = False) -
     name = f"jepsen:{model}" if f"jepsen:{model}" in jepsen_workload_names() else model
     options = parse_check_options(name, "10s", "1GB", "key" if split_key else "")
     history = load(path, split_key=split_key)
-    checker = build_checker(options, history.value_format, None)  # type: ignore[arg-type]
+    checker = build_checker(options, history)
     result = checker.check(history, UnlimitedBudget())
     assert (result.verdict == INVALID) == bool(result.anomalies)
     return result

@@ -17,9 +17,9 @@ from tests.support.history_files import load_text
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.lookup import list_model_names
+from weaklink.checker.selection import CheckOptions, build_checker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import freeze, thaw, value_key, values_equal
-from weaklink.harness.runner.checking.history_check import CheckOptions, build_checker
 
 # Each family has different values that are easily confused. "|" separates spellings of one value.
 _SHARED_FAMILIES = [
@@ -184,7 +184,7 @@ def find_verdict(model: str, history: History | str) -> str:
     options = CheckOptions(
         model, 10**12, 2**30, max_staleness=0 if model == "bounded-staleness" else None
     )
-    result = build_checker(options, "json", lambda *_: None).check(history, UnlimitedBudget())
+    result = build_checker(options, history).check(history, UnlimitedBudget())
     msgspec.json.encode([result.data, result.findings])  # As for --json.
     return result.verdict
 

@@ -260,7 +260,7 @@ def test_long_third_party_file_is_columnar(tmp_path: Path, omitted: tuple[str, .
             row = {"host": "a", **msgspec.to_builtins(op), "took": op.time / 7, "tags": [{}, "}"]}
             rest = {name: value for name, value in row.items() if name not in omitted}
             file.write(json.dumps(rest) + "\n")
-    rewritten = load(path)
+    rewritten = load(path, columns="ignore=took")
     assert rewritten.columns is not None
     assert rewritten.is_timed == ("time" not in omitted)
     assert rewritten.ops[5] == original.ops[5] and rewritten.ops == original.ops

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -41,12 +41,15 @@ from weaklink.harness.history.integer_encoding import (
 )
 
 
-def parse_without_scanner(data: bytes, source: str) -> Iterator[tuple[int, Any]]:
+def parse_without_scanner(
+    data: bytes, source: str, other_fields: Iterable[str] = ()
+) -> Iterator[tuple[int, Any]]:
+    fields = edn_loader._EDN_FIELDS.union(other_fields)
     reader = EdnReader(data.decode(), source)
     notations = NotationTable()
     for offset, form in reader.iter_records():
         location = SourceLocation(source, reader.line_number(offset))
-        batch = edn_history._convert_entry(form, location, edn_loader._EDN_FIELDS, notations)
+        batch = edn_history._convert_entry(form, location, fields, notations)
         yield batch.lines[0], batch.entries[0]
 
 

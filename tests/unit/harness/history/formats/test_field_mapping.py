@@ -101,7 +101,7 @@ def test_the_same_pairs_apply_to_every_format(format: str) -> None:
 
 def test_faults_need_no_value_column() -> None:
     text = "id,client,op,start,end\n1,0,acquire,1,2\n2,nemesis,crash,3,4\n"
-    assert len(load_valid(text, "csv", columns="type=").faults) == 2
+    assert len(load_valid(text, "csv", columns="ignore=id").faults) == 2
 
 
 def test_a_jepsen_log_can_be_filtered() -> None:

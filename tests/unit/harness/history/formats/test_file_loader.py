@@ -216,7 +216,7 @@ def test_json_lines_with_and_without_times(tmp_path: Path) -> None:
 def test_keys_nested_in_an_unknown_field_are_ignored(tmp_path: Path) -> None:
     """The nested keys must not make the loader require a top-level time and index."""
     line = '{"process": 0, "type": "invoke", "f": "read", "at": {"index": 0, "time": 1}}'
-    assert not load(write_history(tmp_path, line)).is_timed
+    assert not load(write_history(tmp_path, line), columns="ignore=at").is_timed
 
 
 def test_run_directory_loads_as_a_history(tmp_path: Path) -> None:
@@ -381,14 +381,26 @@ def test_missing_time_is_reported_with_its_line(tmp_path: Path, file_format: str
     assert str(error.value) == f"{path}:2: this operation has no time, but others do"
 
 
-@pytest.mark.parametrize("time", [1.5, "12:00"])
-def test_non_integer_times_are_an_error(tmp_path: Path, time: object) -> None:
+@pytest.mark.parametrize("file_format", FILE_FORMATS)
+@pytest.mark.parametrize(
+    "times", [(1767200000.25, 1767200001.75), ("2026-01-01T00:00:00Z", "2026-01-01T00:00:01.5Z")]
+)
+def test_times_may_be_seconds_or_dates(
+    tmp_path: Path, file_format: str, times: tuple[object, object]
+) -> None:
     rows = [
-        make_row(0, "invoke", "read", None, time=time),
-        make_row(0, "ok", "read", None, time=time),
+        make_row(0, "invoke", "read", None, time=times[0]),
+        make_row(0, "ok", "read", None, time=times[1]),
     ]
-    with pytest.raises(HistoryError, match=r":1: time is .*; it must be a non-negative integer"):
-        load(write_history(tmp_path, encode_rows("edn", rows)))
+    assert load(write_history(tmp_path, encode_rows(file_format, rows))).times == [0, 1_500_000_000]
+
+
+def test_a_fraction_after_whole_times_needs_a_unit(tmp_path: Path) -> None:
+    rows = [make_row(0, "invoke", "read", None, time=0), make_row(0, "ok", "read", None, time=1.5)]
+    path = write_history(tmp_path, encode_rows("edn", rows))
+    with pytest.raises(HistoryError, match=r":2: time is 1.5; .* --columns unit=s"):
+        load(path)
+    assert load(path, columns="unit=s").times == [0, 1_500_000_000]
 
 
 @pytest.mark.parametrize("file_format", FILE_FORMATS)
@@ -425,10 +437,9 @@ def test_history_without_a_value_field_is_an_error(tmp_path: Path, file_format: 
     path = write_history(tmp_path, encode_rows(file_format, rows))
     with pytest.raises(HistoryError) as error:
         load(path)
-    message = f"{path}:2: no operation has the field 'value'; unknown fields here: 'body', 'host'"
-    assert str(error.value) == f"{message}. Specify it with --columns value=NAME"
+    assert str(error.value).startswith(f"{path}:2: cannot tell whether 'body' or 'host' is the val")
     del rows[1]["body"], rows[1]["host"]
-    with pytest.raises(HistoryError, match=r":2: no operation has the field 'value' \(write null"):
+    with pytest.raises(HistoryError, match=r":3: no operation has the field 'value' \(write null"):
         load(write_history(tmp_path, encode_rows(file_format, rows)))
 
 

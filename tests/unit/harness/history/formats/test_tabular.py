@@ -217,8 +217,8 @@ def test_values_can_be_read_as_strings() -> None:
             "h:1: cannot find the `f` column. Specify it with --columns f=NAME. "
             "Available columns: a, b",
         ),
-        ("op,body,output,start,end\nwrite,1,,1,2", "", "h:1: cannot find the `value` column"),
-        ("op,value,got,start,end\nread,,1,1,2", "", "h:1: no read has a value"),
+        ("op,body,output,start,end\nwrite,1,,1,2", "", "If it is, use --columns value=body"),
+        ("op,value,got,start,end\nread,,1,1,2", "", "If it is, use --columns output=got"),
         (
             "op,value,result,start,end\nread,1,200,1,2",
             "",
@@ -382,8 +382,30 @@ def test_ambiguous_null_is_reported_with_its_line_and_the_option() -> None:
 def test_unused_column_does_not_hide_a_lost_write() -> None:
     events = "id,process,type,f,value\n0,0,call,write,1\n1,0,ok,,\n2,0,call,read,\n3,0,ok,read,"
     operations = "id,op,value,start,end\n0,write,1,1,2\n1,read,,3,4"
-    for history in (load_text(events), load_text(operations, "output=,type=")):
+    for history in (load_text(events, "ignore=id"), load_text(operations, "ignore=id")):
         assert check(history, "register").verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    "title", ["sep=;\n", "Requests, by client\n\n", "Run 7;;;\nDate;May 1;;\n"]
+)
+def test_lines_above_the_header_are_skipped(title: str) -> None:
+    history = load_text(title + "op;value;start;end\nwrite;1;1;2\n")
+    assert summarize_calls(history) == [("write", 1, "ok", 1)]
+    assert history.line_number(0) == title.count("\n") + 2
+
+
+@pytest.mark.parametrize("number", ["1.100", "1,100", "1.100.000"])
+def test_thousands_separators_are_not_read_as_decimal_points(number: str) -> None:
+    for rows in (f"write;1;900;{number}", f"add;900;1;2\nread;{number};3;4"):
+        with pytest.raises(UserError, match="thousands separator"):
+            load_text(f"op;value;start_ms;end_ms\n{rows}\n")
+
+
+@pytest.mark.parametrize("start", ["0", "0.900", "1.000", "0.5"])
+def test_three_decimals_are_a_fraction_beside_other_fractions(start: str) -> None:
+    history = load_text(f"op;value;start_ms;end_ms\nwrite;1;{start};1.100\n")
+    assert history.times[1] == 1_100_000
 
 
 def test_malformed_operation_after_a_comment_is_reported_with_its_line() -> None:
