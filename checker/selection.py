@@ -23,8 +23,9 @@ from weaklink.checker.lookup import (
     resolve_model,
 )
 from weaklink.checker.models.base import Model
+from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.column_mapping import GUESSED_UNIT_NOTE, ColumnMapping
 from weaklink.harness.history.formats.missing_fields import ONLY_COMPLETIONS_NOTE
 from weaklink.harness.history.formats.tabular.op_kinds import normalize_op_name
 from weaklink.harness.history.formats.unused_fields import require_optional_fields
@@ -145,12 +146,20 @@ def adapt_history(history: History, options: CheckOptions, source: Path) -> Hist
     declared = options.columns.settings if options.columns else {}
     undeclared = {field: meanings[field] for field in meanings if field not in declared}
     require_optional_fields(history, undeclared, str(source))
+    is_unit_guessed = any(note.startswith(GUESSED_UNIT_NOTE) for note in history.assumptions)
+    if is_unit_guessed and options.max_staleness is not None:
+        raise HistoryError.from_location(
+            SourceLocation(str(source), 1),
+            "the verdict depends on the unit of the times. Specify it, as in --columns unit=ms",
+        )
     if is_register_transaction_model(model) and not options.partition_by:
         return _split_keyed_reads_and_writes(history)
     if model == ZOOKEEPER_MODEL:
+        from weaklink.checker.zookeeper.client_spellings import normalize_spellings
         from weaklink.checker.zookeeper.committed_log import validate_history_fields
 
         validate_history_fields(history, source)
+        return normalize_spellings(history, source)
     return history
 
 

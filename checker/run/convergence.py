@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import combinations, islice
+from operator import eq
 from typing import Any
 
 from msgspec import UNSET
@@ -17,7 +19,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.values import values_equal
+from weaklink.harness.history.values import value_key, values_equal
 from weaklink.nemesis.actions import REMOVE_NODE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 
@@ -48,7 +50,7 @@ class ConvergenceChecker:
         self._nodes = tuple(nodes)
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check that replicas that are not lagging have the same digest.
+        """Check that replicas that are not lagging have the same digest, and all logs agree.
 
         The verdict is unknown if a node is lagging, if fewer than two nodes reported their state,
         or if a node that served clients did not report it. A node with damaged files need not
@@ -89,6 +91,8 @@ class ConvergenceChecker:
                 remedy = "" if has_logs else LAG_REMEDY  # Logs show that it is not a lag.
                 violation = Violation(rule, cause, fields={"groups": groups}, remedy=remedy)
                 return result_from_violations(history, [violation], data)
+            if conflict := _find_log_conflict(replicas):
+                return result_from_violations(history, [conflict], data)
 
         all_lagging |= _find_missing_members(history)
         if all_lagging:
@@ -111,6 +115,54 @@ class ConvergenceChecker:
                 FindingCode.REPLICA_STATE_MISSING.finding(message, nodes=unreported), data
             )
         return CheckResult(Verdict.VALID, None, data)
+
+
+def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
+    """Return a violation if two nodes committed different entries at one place in their logs."""
+    for (first, first_state), (second, second_state) in combinations(sorted(states.items()), 2):
+        if first_state.log == second_state.log:
+            continue
+        first_log = _log_by_index(first_state)
+        second_log = _log_by_index(second_state)
+        conflicts = (
+            index
+            for index, entry in first_log.items()
+            if not _entries_match(entry, second_log.get(index, entry))
+        )
+        index = next(conflicts, None)
+        if index is None or _may_be_compacted(first_state.log, second_state.log):
+            continue
+        message = (
+            f"the committed logs disagree: entry {index} is "
+            f"{formatting.format_value(first_log[index])} at {first}, but "
+            f"{formatting.format_value(second_log[index])} at {second}"
+        )
+        headline = f"{first} and {second} committed different entries at the same place"
+        rule = ConsistencyRule(FindingCode.REPLICAS_DIVERGED, "logs disagree", headline)
+        return Violation(rule, message, fields={"groups": [[first], [second]]})
+    return None
+
+
+def _may_be_compacted(first: Sequence[Any], second: Sequence[Any]) -> bool:
+    """Return whether two logs without indexes may be parts of one that start at different places.
+
+    They may if the end of one is the start of the other, or if they have nothing in common.
+    """
+    if _has_indexes(first) and _has_indexes(second):
+        return False
+    keys = list(map(value_key, first)), list(map(value_key, second))
+    if set(keys[0]).isdisjoint(keys[1]):
+        return True
+    return any(
+        all(map(eq, islice(earlier, start, None), later))
+        for earlier, later in (keys, keys[::-1])
+        for start, key in enumerate(earlier)
+        if key == later[0]
+    )
+
+
+def _has_indexes(log: Sequence[Any]) -> bool:
+    return all(isinstance(entry, dict) and type(entry.get("index")) is int for entry in log)
 
 
 def _find_missing_members(history: History) -> dict[NodeId, str]:
@@ -164,7 +216,7 @@ def _log_by_index(state: NodeState) -> dict[int, Any]:
 
     A log starts at a later index if a snapshot has replaced its prefix.
     """
-    if all(isinstance(entry, dict) and type(entry.get("index")) is int for entry in state.log):
+    if _has_indexes(state.log):
         return {entry["index"]: entry for entry in state.log}
     return dict(enumerate(state.log, 1))
 

@@ -40,6 +40,7 @@ OTHER_CHECKERS: dict[str, str] = {
     "lock": "weaklink.checker.workloads.mutex:MutexChecker",
     "queue": "weaklink.checker.workloads.queues:QueueChecker",
     "lost-writes": "weaklink.checker.run.lost_writes:LostWritesChecker",
+    "rising-versions": "weaklink.checker.workloads.rising_versions:RisingVersionsChecker",
     "revisions": "weaklink.checker.etcd.unique_revisions:UniqueRevisionChecker",
     "availability": "weaklink.checker.run.availability:AvailabilityChecker",
     "convergence": "weaklink.checker.run.convergence:ConvergenceChecker",

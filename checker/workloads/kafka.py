@@ -16,7 +16,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import MalformedHistoryError, group_by, ok_calls
+from weaklink.checker.base.op_queries import MalformedHistoryError, group_by, is_list, ok_calls
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
@@ -41,6 +41,7 @@ from weaklink.harness.history.values import format_key_name, value_key
 
 TXN_OPS = ("send", "poll", "txn")
 UNCHECKED_OPS = ("crash", "debug-topic-partitions", "commit_offsets", "list_committed_offsets")
+_POLL_REQUESTS = (["poll"], ("poll",))
 ASSIGN_OPS = ("assign", "subscribe")
 # Other producers may write between the messages of a transaction.
 ALLOWED_ANOMALIES = frozenset({"int-send-skip"})
@@ -286,6 +287,12 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
     if call.invoke.f not in TXN_OPS:
         return KafkaTxn(call, {}, {})
     op = call.invoke if call.result is None else call.last_op
+    if call.is_ok and is_list(op.value) and any(mop in _POLL_REQUESTS for mop in op.value):
+        message = (
+            "a poll succeeded, but its result was not recorded. An empty result is "
+            '["poll", {}]. For a test of Maelstrom, check the directory that also has history.txt'
+        )
+        raise MalformedHistoryError(message, call.last_op.index)
     sent: RecordsByKey = {}
     polled: RecordsByKey = {}
     for mop in op.value if isinstance(op.value, (list, tuple)) else [None]:

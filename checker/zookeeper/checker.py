@@ -55,7 +55,7 @@ from weaklink.checker.zookeeper.request import (
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.session_expiry import find_early_expirations
 from weaklink.checker.zookeeper.tree_model import ReplayTree
-from weaklink.checker.zookeeper.watch import ZooKeeperWatchChecker
+from weaklink.checker.zookeeper.watch import ZooKeeperWatchChecker, find_watch_gap
 from weaklink.checker.zookeeper.write_matching import (
     ZooKeeperHistoryIndex,
     check_log_consistency,
@@ -75,7 +75,8 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 
-CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
+WATCH_CLAUSES = tuple(f"W{i}" for i in range(1, 7))
+CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *WATCH_CLAUSES)
 LOG_CLAUSES = ("Z7", "Z8", "Z9")
 
 WRITES_REORDERED = ConsistencyRule(
@@ -154,6 +155,8 @@ class ZooKeeperChecker(StagedChecker):
                 # znodes.
                 retry = _check_by_zxid(index, budget, number_by_cversion=True)
                 result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
+            if gap := find_watch_gap(index):
+                result = replace(result, gaps=(gap,))
             yield replace(result, omitted=(Detail.CONSISTENCY_LEVELS,))
             yield add_consistency_levels(result, index, budget)
 
@@ -215,15 +218,17 @@ def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -
     """Return the ZooKeeper guarantees that could not be checked, each with the reason.
 
     The keys are rule IDs such as "Z7". A rule cannot be checked if the nodes' logs are missing or
-    incomplete, or if the rule concerns watches and none fired.
+    incomplete, or if the rule concerns watches and none fired or can be checked.
     """
     reason = log.missing_reason
     if reason is None and not log.is_complete:
         spans = ", ".join(f"{first} to {last}" for first, last in log.spans)
         reason = f"the nodes' logs hold only entries {spans}"
     reasons = {} if reason is None else dict.fromkeys(LOG_CLAUSES, reason)
-    if not watches.event_count and not watches.expected_count:
-        reasons |= {f"W{i}": "no watch fired" for i in range(1, 7)}
+    if gap := find_watch_gap(watches.index):
+        reasons |= dict.fromkeys(WATCH_CLAUSES, gap.message)
+    elif not watches.event_count and not watches.expected_count:
+        reasons |= dict.fromkeys(WATCH_CLAUSES, "no watch fired, and none had to")
     return reasons
 
 

@@ -42,6 +42,7 @@ from weaklink.checker.zookeeper.tree_model import (
     CREATED,
     DATA_EVENTS,
     DELETED,
+    SEQUENCE_DIGITS,
     ModelZnode,
     ReplayTree,
     TreeUpdateOutcome,
@@ -63,7 +64,6 @@ from weaklink.harness.history.values import value_key
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
 MAX_COUNTED_CREATIONS = 8  # Log entries to plot with a wrong sequence number.
-SEQUENCE_DIGITS = 10
 
 REPLY_DIFFERS = ConsistencyRule(
     FindingCode.REPLY_DIFFERS_FROM_LOG,

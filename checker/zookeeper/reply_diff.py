@@ -250,7 +250,9 @@ def _stat_field_matches(name: str, actual: Any, expected: Any) -> bool:
         return actual == expected or (expected is None and name in ("ctime", "mtime"))
     if actual in (None, 0, "0x0"):
         return expected is None
-    return actual == expected or isinstance(expected, tuple)
+    # A client library gives the session's ID as a signed number.
+    spellings = (str(actual), hex(actual % 2**64)) if type(actual) is int else (actual,)
+    return expected in spellings or isinstance(expected, tuple)
 
 
 def _format_stat_field(name: str, value: Any) -> str:

@@ -20,6 +20,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 ANY_VERSION = -1
+SEQUENCE_DIGITS = 10
 CREATED = "created"
 DELETED = "deleted"
 CHANGED = "changed"

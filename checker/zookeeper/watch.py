@@ -10,6 +10,9 @@
 See the ZooKeeper paper (USENIX ATC 2010), sections 2.1 and 2.3. An event is required only if a
 later reply in its session shows that the server had applied the change. A sync reply does not show
 that, because it names an index that the server may not have applied yet.
+
+These rules need the zxid of each event, and the committed log. Where either is missing, those of
+watch_evidence.py apply.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from functools import cached_property
 
 from msgspec import UNSET, Struct
 
@@ -37,63 +41,34 @@ from weaklink.checker.zookeeper.tree_model import (
     DELETED,
     ReplayTree,
 )
+from weaklink.checker.zookeeper.watch_evidence import (
+    ReceivedEvent,
+    RequestedChanges,
+    SessionEvidenceChecker,
+    SessionWatches,
+)
+from weaklink.checker.zookeeper.watch_rules import (
+    DISCONNECTED,
+    EVENT_AFTER_SESSION_END,
+    EVENT_DUPLICATED,
+    EVENT_LATE,
+    EVENT_LOST,
+    EVENT_UNREQUESTED,
+    EVENT_WITHOUT_CHANGE,
+    EVENT_WRONG,
+    EVENTS_REORDERED,
+    WatchTarget,
+    format_change,
+    format_event_verb,
+    list_targets,
+    watch_target,
+)
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.history.formatting import format_zxid, pluralize
 from weaklink.harness.history.op import WATCH, Op
 
 NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # A read that failed with these set no watch.
-
-EVENT_LATE = ConsistencyRule(
-    FindingCode.WATCH_EVENT_LATE,
-    "event after reply",
-    "a client saw a change before it was notified of it (late watch event)",
-    "W1",
-)
-EVENT_DUPLICATED = ConsistencyRule(
-    FindingCode.WATCH_EVENT_DUPLICATED,
-    "event twice",
-    "a client asked for one notification, and got two (duplicate watch event)",
-    "W2",
-)
-EVENT_WRONG = ConsistencyRule(
-    FindingCode.WATCH_EVENT_WRONG,
-    "wrong event",
-    "a client was notified of the wrong kind of change (wrong watch event)",
-    "W2",
-)
-EVENTS_REORDERED = ConsistencyRule(
-    FindingCode.WATCH_EVENTS_REORDERED,
-    "events out of order",
-    "a client was notified of two changes in the wrong order (reordered watch events)",
-    "W3",
-)
-EVENT_LOST = ConsistencyRule(
-    FindingCode.WATCH_EVENT_LOST,
-    "lost watch",
-    "a client asked to be notified of a change, but never was (lost watch)",
-    "W4",
-)
-EVENT_UNREQUESTED = ConsistencyRule(
-    FindingCode.WATCH_EVENT_UNREQUESTED,
-    "event without a watch",
-    "a client got a notification that it had not asked for (unrequested watch event)",
-    "W5",
-)
-EVENT_WITHOUT_CHANGE = ConsistencyRule(
-    FindingCode.WATCH_EVENT_WITHOUT_CHANGE,
-    "event without a change",
-    "a client was notified of a change that had not happened (spurious watch event)",
-    "W5",
-)
-EVENT_AFTER_SESSION_END = ConsistencyRule(
-    FindingCode.WATCH_EVENT_AFTER_SESSION_END,
-    "event after its session's end",
-    "a client was notified of a change after its session had ended (expired watch)",
-    "W6",
-)
-
-WatchTarget = tuple[str, tuple[str, ...]]  # A path, and DATA_EVENTS or CHILD_EVENTS.
 
 
 class DeliveredWatchEvent(Struct, frozen=True, gc=False):
@@ -112,21 +87,13 @@ class DeliveredWatchEvent(Struct, frozen=True, gc=False):
 
     @property
     def targets(self) -> list[WatchTarget]:
-        """The watches that could have produced this event.
-
-        Each watch is a pair of the znode's path and the event types that trigger the watch. A
-        deletion matches both a data watch and a child watch.
-        """
-        return [
-            (self.path, event_types)
-            for event_types in (DATA_EVENTS, CHILD_EVENTS)
-            if self.type in event_types
-        ]
+        """The watches that could have produced this event."""
+        return list_targets(self.type, self.path)
 
     @property
     def description(self) -> str:
         """The event as text, such as "/a was deleted at zxid 1:5"."""
-        return _format_change(self.path, self.type, self.position)
+        return format_change(self.path, self.type, self.position)
 
 
 class ZooKeeperWatchChecker:
@@ -147,6 +114,8 @@ class ZooKeeperWatchChecker:
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
         self.moves: dict[str, list[int]] = defaultdict(list)  # Indexes in `history.ops`.
         self.session_zxids: dict[str, int] = {}
+        self._received: dict[str, list[ReceivedEvent]] = defaultdict(list)  # Also without zxids.
+        self._resets: dict[str, list[int]] = defaultdict(list)
         for line, op in enumerate(index.history.ops):
             if op.process != WATCH or op.session is UNSET:
                 continue
@@ -156,12 +125,16 @@ class ZooKeeperWatchChecker:
                 self.moves[session].append(line)
             elif op.f == "session" and op.value == "opened" and has_zxid:
                 self.session_zxids.setdefault(session, op.position)
-            elif op.f == "watch" and is_list(op.value, 2) and has_zxid:
+            elif op.f == "session" and op.value == DISCONNECTED:
+                self._resets[session].append(line)
+            elif op.f == "watch" and is_list(op.value, 2):
                 type_, path = map(str, op.value)
-                self.events[session].append(
-                    DeliveredWatchEvent(line, type_, path, op.position, op.node or None)
-                )
-        self.event_count = sum(map(len, self.events.values()))
+                self._received[session].append(ReceivedEvent(line, type_, path))
+                if has_zxid and op.position > 0:  # Before version 3.9, it is -1.
+                    self.events[session].append(
+                        DeliveredWatchEvent(line, type_, path, op.position, op.node or None)
+                    )
+        self.event_count = sum(map(len, self._received.values()))
         self.expected_count = 0
         # By session, the reads that set a watch.
         self.registered: dict[str, list[ZooKeeperCall]] = defaultdict(list)
@@ -171,7 +144,7 @@ class ZooKeeperWatchChecker:
             if req.is_ok and req.position is not None and req.session is not None:
                 self.registered[req.session].append(req)
             elif not (req.is_failed and req.code in NO_WATCH_ERRORS):
-                self.maybe_registered[_watch_target(req)].append(req)
+                self.maybe_registered[watch_target(req)].append(req)
 
     def check(self, close_zxids: Mapping[str, int]) -> Iterator[Violation]:
         """Yield violations for watch events that were wrong, late, reordered or missing.
@@ -182,17 +155,73 @@ class ZooKeeperWatchChecker:
         """
         responses = (req for req in self.index.with_zxid if req.kind != SYNC and req.f != "close")
         replies = group_by(responses, lambda req: req.session)
-        for name in sorted({*self.events, *self.registered}):
-            session = _SessionWatchChecker(self, name, replies.get(name, []))
-            yield from session.check_delivered_events(close_zxids.get(name))
-            yield from session.find_missing_events()
+        if _count_events_without_session(self.index):
+            return
+        for name in sorted({*self._received, *self.registered}):
+            session_replies = sorted(replies.get(name, []), key=lambda req: req.completion_line)
+            violations: list[Violation] = []
+            has_zxids = len(self.events[name]) == len(self._received[name])
+            is_exact = has_zxids and not self._resets[name]
+            if is_exact:
+                session = _SessionWatchChecker(self, name, session_replies)
+                violations += session.check_delivered_events(close_zxids.get(name))
+                violations += session.find_missing_events()
+            yield from violations
+            newest = max(map(call_zxid, session_replies), default=0)
+            is_logged = bool(self.index.log.entries) and self.index.log.has_prefix_through(newest)
+            if not violations and not (is_exact and is_logged):
+                yield from self._check_without_log(name, session_replies, close_zxids.get(name))
+
+    def _check_without_log(
+        self, name: str, replies: list[ZooKeeperCall], close_zxid: int | None
+    ) -> Iterator[Violation]:
+        session = SessionWatches(
+            name,
+            self._received[name],
+            self.registered[name],
+            self.maybe_registered,
+            replies,
+            self.moves[name],
+            self._resets[name],
+            close_zxid,
+        )
+        checker = SessionEvidenceChecker(self.index, self._requested_changes, session)
+        yield from checker.check()
+        self.expected_count += checker.expected_count
+
+    @cached_property
+    def _requested_changes(self) -> RequestedChanges:
+        return RequestedChanges(self.index)
+
+
+def find_watch_gap(index: ZooKeeperHistoryIndex) -> Gap | None:
+    """Return the gap for the watches that cannot be checked, if there are any."""
+    reads = (req for req in index.requests if req.sets_watch and req.is_ok)
+    if count := sum(req.position is None or req.session is None for req in reads):
+        subject = f"the zxid or the session of {pluralize(count, 'read')} that set a watch"
+    elif count := _count_events_without_session(index):
+        subject = f"the session of {pluralize(count, 'watch event')}"
+    elif not index.with_zxid and index.history.observations("watch"):
+        subject = "the zxid of every reply"
+    else:
+        return None
+    return Gap(
+        GapCode.CHECK_SKIPPED,
+        f"watches were not checked: the history lacks {subject}",
+        "Record `position` and `session` in each reply, and `session` in each watch event.",
+    )
+
+
+def _count_events_without_session(index: ZooKeeperHistoryIndex) -> int:
+    return sum(op.session is UNSET for op in index.history.observations("watch"))
 
 
 class _SessionWatchChecker:
     """Checks the watches and events of one session.
 
     `watches` is the parent checker, which has collected the watches and events of all sessions.
-    `replies` are this session's answered requests that have a zxid, excluding syncs and closes.
+    `replies` are this session's answered requests that have a zxid, excluding syncs and closes,
+    in the order of their completions.
     """
 
     def __init__(
@@ -203,8 +232,8 @@ class _SessionWatchChecker:
         self._events = watches.events[name]
         self._log = watches.index.log
         self._tree = watches.tree
-        self._registered = group_by(sorted(watches.registered[name], key=call_zxid), _watch_target)
-        self._replies = sorted(replies, key=lambda req: req.completion_line)
+        self._registered = group_by(sorted(watches.registered[name], key=call_zxid), watch_target)
+        self._replies = replies
         self._reply_lines = [req.completion_line for req in self._replies]
         self._newest_replies = running_max(self._replies, call_zxid)
         self._last_fired: dict[WatchTarget, DeliveredWatchEvent] = {}
@@ -247,7 +276,7 @@ class _SessionWatchChecker:
                 if reply and not self._was_created_and_deleted(target, watch, reply):
                     message = (
                         f"{format_request_origin(watch)} had set a watch, and "
-                        f"{_format_change(target[0], type_, position)}, but the session was never "
+                        f"{format_change(target[0], type_, position)}, but the session was never "
                         f"notified, even though its request {format_request_origin(reply)} was "
                         f"answered from zxid {format_zxid(reply.position)}"
                     )
@@ -276,14 +305,14 @@ class _SessionWatchChecker:
             if misnumbered is not None and misnumbered < position:
                 premise += " (whose znodes keep the wrong numbers that they got)"
             proof.notes.append(f"{premise}, this one must fail ({code}), and change nothing.")
-        actual = " and ".join(map(_event_verb, dict.fromkeys(happened))) or "not touched"
+        actual = " and ".join(map(format_event_verb, dict.fromkeys(happened))) or "not touched"
         proof.notes.append(f"At zxid {format_zxid(position)}, {path} was {actual}.")
         proof.notes.append(
             "Each notification must name what happened at its zxid. This one says instead that "
-            f"{path} was {_event_verb(event.type)}."
+            f"{path} was {format_event_verb(event.type)}."
         )
         if happened:
-            detail = f", but the znode was actually {_event_verb(happened[0])}"
+            detail = f", but the znode was actually {format_event_verb(happened[0])}"
             return self._explain_bad_event(EVENT_WRONG, proof, event, detail)
         detail = ", though no such change happened at that zxid"
         return self._explain_bad_event(EVENT_WITHOUT_CHANGE, proof, event, detail)
@@ -339,7 +368,7 @@ class _SessionWatchChecker:
             return None
         if watch := self._find_last_watch(event):
             proof = RequestProof(watch)
-            proof.cite_event(self._to_op(self._last_fired[_watch_target(watch)]))
+            proof.cite_event(self._to_op(self._last_fired[watch_target(watch)]))
             proof.cite_event(self._to_op(event))
             proof.notes.append(
                 f"Each watch asks for one event. The session set no other watch on {event.path} "
@@ -393,7 +422,7 @@ class _SessionWatchChecker:
         name = proof.name(reply)
         proof.add_edge(reply, op, "delivery", f"The client got the reply to {name} first.")
         label = (
-            f"The event says that {event.path} was {_event_verb(event.type)} at "
+            f"The event says that {event.path} was {format_event_verb(event.type)} at "
             f"{proof.cite_event(op)}. {name} saw the state at zxid {format_zxid(reply.position)}, "
             "which includes that change. Clients must be notified before they see it."
         )
@@ -413,8 +442,9 @@ class _SessionWatchChecker:
         first = old_write or old_op
         second = new_write or new_op
         label = (
-            f"{event.path} was {_event_verb(event.type)} at {proof.cite_event(old_op)}. "
-            f"{newer.path} was {_event_verb(newer.type)} later, at {proof.cite_event(new_op)}."
+            f"{event.path} was {format_event_verb(event.type)} at {proof.cite_event(old_op)}. "
+            f"{newer.path} was {format_event_verb(newer.type)} later, at "
+            f"{proof.cite_event(new_op)}."
         )
         proof.add_edge(first, second, "zxid", label)
         label = (
@@ -436,7 +466,7 @@ class _SessionWatchChecker:
             proof.quote_log(self._log, position)
         proof.notes.append(
             f"{proof.name(watch)} asked to be notified when {watch.path} changes. "
-            f"{_format_change(watch.path or '', type_, position)}. {proof.name(reply)}, in the "
+            f"{format_change(watch.path or '', type_, position)}. {proof.name(reply)}, in the "
             f"same session as {proof.name(watch)}, saw a state with that change, but no event for "
             "it had arrived."
         )
@@ -539,16 +569,3 @@ class _SessionWatchChecker:
         through = f" through {event.node}" if event.node else ""
         message = f"session {self._name} was notified{through} that {event.description}{detail}"
         return proof.build(rule, message, detected_at=event.line)
-
-
-def _watch_target(watch: ZooKeeperCall) -> WatchTarget:
-    return watch.path or "", CHILD_EVENTS if watch.f == "getChildren" else DATA_EVENTS
-
-
-def _format_change(path: str, type_: str, position: int) -> str:
-    return f"{path} was {_event_verb(type_)} at zxid {format_zxid(position)}"
-
-
-def _event_verb(type_: str) -> str:
-    """Return the phrase that completes "<path> was ..." for a type of event."""
-    return "changed in its children" if type_ == CHILD else type_

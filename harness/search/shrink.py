@@ -567,17 +567,13 @@ class _TrialRunner:
         """Run a candidate plan, and return the run if it shows the failure being shrunk.
 
         Return None if it does not. To save time, the plan first runs without its final recovery
-        phase. If the failure appears, the plan runs again in full. That second run is unnecessary
-        if an invariant violation stopped the first run before the recovery phase.
+        phase. If the failure appears, the plan runs again in full, because the final reads may have
+        caused it only by starting early.
         """
         run = self.run_once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
         )
-        if run is None:
-            return None
-        if self._signature.check == "invariants" and (run.failure_time or 0) < plan.time_limit:
-            return replace(run, plan=plan)
-        return self.run_once(plan)
+        return run and self.run_once(plan)
 
     def run_once(self, plan: Plan) -> FailingRun | None:
         """Run a plan without saving files. Return None unless it shows the failure being shrunk.

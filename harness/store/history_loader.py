@@ -6,12 +6,18 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.compression import COMPRESSED_SUFFIXES
 from weaklink.harness.history.formats.file_loader import (
     HISTORY_FILE_VARIANTS,
     HISTORY_FILES,
     INDEPENDENT_NOTE,
     apply_mapping,
     load_file,
+)
+from weaklink.harness.history.formats.jepsen_store import (
+    TEXT_HISTORY,
+    complete_values,
+    lacks_poll_results,
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
@@ -54,6 +60,10 @@ def load(
     is_independent = (file.parent / "independent").is_dir()
     history = load_file(file, format, split_key=split_key or is_independent, columns=columns)
     history.assumptions += (f"read {file}",)
+    text_files = (file.with_name(TEXT_HISTORY + suffix) for suffix in ("", *COMPRESSED_SUFFIXES))
+    text_file = next(filter(Path.is_file, text_files), file)
+    if text_file != file and lacks_poll_results(history):
+        history = complete_values(history, load_file(text_file, columns=columns))
     if is_independent and not split_key:
         history.assumptions += (INDEPENDENT_NOTE,)
     if file.name.startswith("history.jsonl"):

@@ -39,7 +39,7 @@ def infer_fault_kinds(fs: Sequence[str]) -> dict[str, FaultKind | None]:
         for f, kind in kinds.items()
         if kind is None or names.isdisjoint(kind.start_ops) or names.isdisjoint(kind.end_ops)
     ]
-    if _find_healing_ops([f for f in fs if f in unpaired]):
+    if find_healing_ops([f for f in fs if f in unpaired]):
         return kinds | dict.fromkeys(unpaired)
     for f in unpaired:
         if (kind := kinds[f]) and f in kind.end_ops:
@@ -58,7 +58,7 @@ def pair_other_faults(fs: Sequence[str]) -> Iterator[tuple[int, int | None]]:
     >>> list(pair_other_faults(["crash", "restart", "restart", "crash"]))
     [(0, 1), (2, 2), (3, None)]
     """
-    healing_ops = _find_healing_ops(fs)
+    healing_ops = find_healing_ops(fs)
     subjects = {f: _find_subject(f) for f in fs}
     healed_subjects = {subjects[f] for f in healing_ops}
     shared_subjects = healed_subjects & {subjects[f] for f in fs if f not in healing_ops}
@@ -81,7 +81,7 @@ def pair_other_faults(fs: Sequence[str]) -> Iterator[tuple[int, int | None]]:
         yield position, None
 
 
-def _find_healing_ops(fs: Sequence[str]) -> set[str]:
+def find_healing_ops(fs: Sequence[str]) -> set[str]:
     """Return the operations whose names suggest that they end a fault."""
     healing_ops = set()
     faulted_subjects = set()

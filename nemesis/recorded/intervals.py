@@ -31,6 +31,7 @@ from weaklink.nemesis.catalog import (
 )
 from weaklink.nemesis.recorded.imported import (
     describe_imported_value,
+    find_healing_ops,
     infer_fault_kinds,
     pair_other_faults,
 )
@@ -72,6 +73,7 @@ class NemesisEvent(Struct, frozen=True):
         absent: The programs that the package may have removed, and that have not joined again.
         is_unconfirmed: Whether a skipped fault sent a request whose outcome is unknown.
         spread: A bound on the time between its effects on the first and the last of its nodes.
+        has_error: Whether another tool recorded an error, so that it may have had no effect.
     """
 
     f: str
@@ -97,6 +99,7 @@ class NemesisEvent(Struct, frozen=True):
     absent: Sequence[str] = ()
     is_unconfirmed: bool = False
     spread: Nanos = 0
+    has_error: bool = False
 
     @property
     def name(self) -> str:
@@ -279,6 +282,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         is_unconfirmed=bool(report.get("is_unconfirmed")),
         spread=report.get("spread", 0) if "package" in request else 0,
         holds_for=report.get("holds_for", 0) if "package" in request else 0,
+        has_error="package" not in request and (completion or invocation).code is not None,
     )
 
 
@@ -329,7 +333,7 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
         key = (kind, event.package)
         if event.f in kind.start_ops:
             active.setdefault(key, []).append(event)
-        else:
+        elif not event.has_error:
             # The invocation of an end operation may name a package that started no fault.
             if event.completed_at is None and key not in active:
                 key = (kind, "")
@@ -358,6 +362,8 @@ def find_fault_intervals(history: History, *, for_display: bool = False) -> list
 
 def _make_other_intervals(events: list[NemesisEvent], history_end: Nanos) -> list[FaultInterval]:
     """Return the intervals of another tool's nemesis operations that follow no convention."""
+    healing_ops = find_healing_ops([event.f for event in events])
+    events = [event for event in events if not (event.has_error and event.f in healing_ops)]
     intervals = []
     for first, last in pair_other_faults([event.f for event in events]):
         event = events[first]

@@ -50,6 +50,8 @@ WATCH_EVENT_NAMES = {
     EventType.CHILD: "child",
 }
 
+Watch = tuple[str, str]  # What is watched, "data" or "child", and the path.
+
 
 class KazooReply(Struct, frozen=True):
     """The outcome of a ZooKeeper request.
@@ -127,12 +129,17 @@ class _InlineCallbackHandler(SequentialThreadingHandler):  # type: ignore[misc]
 class _FutureResult:
     """A kazoo result object that passes the reply to an asyncio future."""
 
-    def __init__(self, session: KazooSession, future: asyncio.Future[KazooReply]) -> None:
+    def __init__(
+        self, session: KazooSession, future: asyncio.Future[KazooReply], watch: Watch | None
+    ) -> None:
+        self._watch = watch
         self._session = session
         self._future = future
 
     def set(self, value: Any = None) -> None:
         """Pass the result of a successful ZooKeeper request to the waiting asyncio future."""
+        if self._watch:
+            self._session.register_watch(self._watch, exists=value is not None)
         self._session.deliver_reply(self._future, value, None)
 
     def set_exception(self, error: BaseException) -> None:
@@ -167,7 +174,8 @@ class KazooSession:
         self._nodes = hosts
         self._on_observation = on_observation
         self._connected = asyncio.Event()
-        self._watches: dict[tuple[str, str], Any] = {}  # The active watches, by kind and path.
+        self._watches: dict[Watch, bool] = {}  # The active ones, and whether their znodes exist.
+        self._watchers: dict[Watch, Any] = {}
         self._node = next(iter(hosts.values()))
         self._session_id = ""
         self._kazoo = KazooClient(
@@ -191,28 +199,22 @@ class KazooSession:
         """Whether the session is connected, as far as the client knows."""
         return self._connected.is_set()
 
-    def send(self, request: Any) -> asyncio.Future[KazooReply]:
+    def send(self, request: Any, watch: Watch | None = None) -> asyncio.Future[KazooReply]:
         """Queue a kazoo protocol request behind all earlier ones; return a future for its reply.
 
-        If the connection is lost, the request's outcome is unknown.
+        If the connection is lost, the request's outcome is unknown. `watch` is the one that the
+        request sets, if any.
         """
         future: asyncio.Future[KazooReply] = self._loop.create_future()
-        self._kazoo._call(request, _FutureResult(self, future))
+        self._kazoo._call(request, _FutureResult(self, future, watch))
         return future
 
-    def make_watcher(self, kind: str, path: str) -> Any:
-        """Return a kazoo callback that records the firing of a watch on the znode `path`.
+    def get_watcher(self, watch: Watch) -> Any:
+        """Return the kazoo callback that records the firing of a watch.
 
-        `kind` is what is watched: "data", "exist" or "child".
+        It is always the same one, because kazoo passes one event to each distinct callback.
         """
-        return partial(self._on_watch_event, kind, path)
-
-    def register_watch(self, kind: str, path: str, watcher: Any) -> None:
-        """Remember a watch that the server has set on `path`, to restore it after a reconnect.
-
-        `kind` is "data", "exist" or "child". `watcher` is the callback from `make_watcher`.
-        """
-        self._watches.setdefault((kind, path), watcher)
+        return self._watchers.setdefault(watch, partial(self._on_watch_event, watch))
 
     async def close(self) -> KazooReply:
         """Close the session, and wait for the server's reply."""
@@ -234,6 +236,10 @@ class KazooSession:
         threading.Thread(target=_close_kazoo_client, args=(self._kazoo,), daemon=True).start()
 
     # The following methods run in kazoo's thread.
+
+    def register_watch(self, watch: Watch, *, exists: bool) -> None:
+        """Remember a watch that the server has set, to restore it after a reconnect."""
+        self._watches[watch] = exists
 
     def deliver_reply(
         self, future: asyncio.Future[KazooReply], value: Any, error: BaseException | None
@@ -274,10 +280,10 @@ class KazooSession:
         """Restore the active ZooKeeper watches after a reconnect, before any other request."""
         kazoo = self._kazoo
         paths: dict[str, list[str]] = {"data": [], "exist": [], "child": []}
-        for (kind, path), watcher in list(self._watches.items()):
-            paths[kind].append(path)
+        for (kind, path), exists in self._watches.items():
+            paths[kind if exists else "exist"].append(path)
             watchers = kazoo._child_watchers if kind == "child" else kazoo._data_watchers
-            watchers[path].add(watcher)
+            watchers[path].add(self.get_watcher((kind, path)))
         if self._watches:
             request = SetWatchesRequest(
                 kazoo.last_zxid, paths["data"], paths["exist"], paths["child"]
@@ -286,12 +292,13 @@ class KazooSession:
             with contextlib.suppress(OSError):
                 kazoo._connection._write_sock.send(b"\0")
 
-    def _on_watch_event(self, kind: str, path: str, event: Any) -> None:
-        """Record that a ZooKeeper watch on `path` fired. `kind` is "data", "exist" or "child"."""
+    def _on_watch_event(self, watch: Watch, event: Any) -> None:
+        """Record that a ZooKeeper watch fired."""
         event_name = WATCH_EVENT_NAMES.get(event.type)
         if event_name is None:
             return  # A lost connection, which `_on_state_change` handles.
-        self._watches.pop((kind, path), None)
+        self._watches.pop(watch, None)
+        _, path = watch
         self._emit_observation(
             observation("watch", [event_name, path], session=self._session_id, node=self._node)
         )

@@ -348,15 +348,8 @@ class ApacheZooKeeperClient:
         if not watch_kind:
             return await session.send(make_request(None))
 
-        watcher = session.make_watcher(watch_kind, path)
-        reply = await session.send(make_request(watcher))
-        if reply.error is None:
-            session.register_watch(
-                "exist" if watch_kind == "data" and reply.value is None else watch_kind,
-                path,
-                watcher,
-            )
-        return reply
+        watch = watch_kind, path
+        return await session.send(make_request(session.get_watcher(watch)), watch)
 
     async def close(self) -> None:
         """Abandon the session without closing it, so that it expires as after a client crash."""

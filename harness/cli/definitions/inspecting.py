@@ -59,9 +59,9 @@ class ModelOption(click.Option):
     "bank[:TOTAL], causal, causal-reverse, comments, kafka, long-fork, sequential, "
     "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set. Maelstrom "
     "workloads: broadcast, echo, g-counter, g-set, pn-counter, lin-kv, txn-list-append, "
-    "txn-rw-register. Other checks: answers, lock, lost-writes, revisions, availability, "
-    "convergence, stats, zookeeper-barrier:SIZE, zookeeper-config, zookeeper-counter, "
-    "zookeeper-leader, zookeeper-lock, zookeeper-queue.",
+    "txn-rw-register. Other checks: answers, lock, lost-writes, revisions, rising-versions, "
+    "availability, convergence, stats, zookeeper-barrier:SIZE, zookeeper-config, "
+    "zookeeper-counter, zookeeper-leader, zookeeper-lock, zookeeper-queue.",
 )
 @click.option(
     "--consistency-models",
@@ -88,7 +88,8 @@ class ModelOption(click.Option):
     metavar="FIELD=COLUMN,...",
     help="Map operation fields to the names that the file uses, in any format, such as "
     "f=verb,value=body. f.NEW=OLD renames an operation, as in "
-    "f.acquire=lock. Also accepts a file with one pair per line.",
+    "f.acquire=lock. ignore=NAME declares that an unused field does not matter. Also accepts a "
+    "file with one pair per line.",
 )
 @click.option(
     "--partition-by",

@@ -31,6 +31,7 @@ DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 # Fields that few checkers read. JSON and EDN supply them by these names, and CSV only by a pair.
 OPTIONAL_FIELDS = ("session", "seq", "position", "observed", *DETAIL_FIELDS)
 MAPPED_FIELDS = (*DEFAULT_COLUMN_NAMES, *OPTIONAL_FIELDS)
+GUESSED_UNIT_NOTE = "no unit is given: assuming"
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 
 _OPTION_CHOICES = {"unit": tuple(NANOS_PER_UNIT), "values": ("text", "numbers", "json")}

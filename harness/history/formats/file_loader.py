@@ -114,7 +114,10 @@ def load_file(
             split_key = True
             notes.append(INDEPENDENT_NOTE)
     check_line_lengths(data, source)
-    data = blank_title_lines(to_utf8(data))
+    data = to_utf8(data)
+    if b"\n" not in data:  # Classic Mac OS ends lines with a carriage return alone.
+        data = data.replace(b"\r", b"\n")
+    data = blank_title_lines(data)
     if not data or data.isspace():
         raise HistoryError(f"{source}:1: the file is empty", path=source, line=1)
     if format is None:

@@ -69,6 +69,11 @@ ETCD_MODEL = "etcd"  # The model shown for reports of etcd's robustness tests.
 # Appended to the message of a check that reached its time or memory limit.
 LIMIT_HINTS = ("raise --timeout", "raise --memory-limit")
 _WORKLOADS_NAMED_LIKE_LEVELS = ("causal", "sequential")
+_SKIP_CODES = (FindingCode.UNWRITTEN_VALUE, FindingCode.WRONG_VERSION)  # If versions skip numbers.
+_RISING_VERSIONS_HINT = (
+    "this model adds 1 to the version in each update. If versions may skip numbers, as revisions "
+    "do, use --model rising-versions"
+)
 _EXIT_CODES = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_FAILED, Verdict.UNKNOWN: EXIT_UNKNOWN}
 
 
@@ -317,6 +322,8 @@ class HistoryCheck:
         model = self._options.model
         if self.result.verdict == Verdict.UNKNOWN and model in _WORKLOADS_NAMED_LIKE_LEVELS:
             return [f"`{model}` is Jepsen's workload of that name. {suggest_level_options(model)}"]
+        if model.partition(":")[0] == "versioned-register" and self.result.has_code(*_SKIP_CODES):
+            return [_RISING_VERSIONS_HINT]
         hints: list[str] = self.result.data.get("hints", [])
         if hints or not self.result.anomalies:
             return hints
@@ -405,9 +412,14 @@ def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]
     model = find_model(options.model, options.checker_options, history.value_format)
     # Workload checkers are not models, and interpret only the default errors.
     errors = getattr(model, "informative_errors", Model.informative_errors)
-    return history, describe_assumptions(
+    notes = describe_assumptions(
         history, cas_mismatch=options.cas_mismatch, informative_errors=errors
     )
+    if history.faults:
+        from weaklink.nemesis.recorded.imported_notes import describe_imported_faults
+
+        notes += describe_imported_faults(history)
+    return history, notes
 
 
 def _has_only_plain_ops(history: History) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import subprocess
 import sys
@@ -12,15 +13,16 @@ from queue import SimpleQueue
 
 import pytest
 from kazoo.client import KazooClient
-from kazoo.protocol.serialization import Create, Exists, GetData
+from kazoo.protocol.serialization import Create, Exists, GetData, SetData
 from kazoo.security import OPEN_ACL_UNSAFE
 
 import weaklink
 from tests.support.cluster_plans import bundled_zookeeper_plan
 from tests.support.suites_plugin import NIGHT_ONLY
 from tests.support.zookeeper_wire import TIMEOUT_S, WireSession, connect_socket, frame
-from weaklink import Cluster, FaultError
+from weaklink import Cluster, FaultError, Op
 from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.systems.databases.kazoo_session import KazooSession
 from weaklink.systems.zookeeper.client import register_path
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("zookeeper-protocol")]
@@ -181,3 +183,31 @@ def test_shell_shares_its_tree_with_other_clients() -> None:
     assert shell.returncode == 0
     assert "[clients] | [n1]" in output
     assert r"bytes\xff" in output
+
+
+def test_recorded_session_has_one_event_for_each_watch_across_a_reconnect(cluster: Cluster) -> None:
+    """The session is that of the adapter `zookeeper-server`, whose watches the checker judges."""
+    events: list[Op] = []
+    watch = "data", "/watched"
+    has_moved = asyncio.Event()
+
+    def record(op: Op) -> None:
+        events.append(op)
+        if op.value == "moved":
+            has_moved.set()
+
+    async def watch_and_change() -> None:
+        session = KazooSession({cluster.url(client="watcher"): "n1"}, 20, record)
+        await session.wait_connected()
+        for _ in range(2):
+            await session.send(Exists("/watched", session.get_watcher(watch)), watch)
+        await session.send(Create("/watched", b"", OPEN_ACL_UNSAFE, 0))
+        await session.send(GetData("/watched", session.get_watcher(watch)), watch)
+        await asyncio.to_thread(cluster.reset, "watcher")
+        await has_moved.wait()
+        for _ in range(2):
+            await session.send(SetData("/watched", b"", -1))
+        await session.close()
+
+    asyncio.run(asyncio.wait_for(watch_and_change(), TIMEOUT_S))
+    assert [op.value[0] for op in events if op.f == "watch"] == ["created", "changed"]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any
 
-from weaklink.harness.history.formats.column_mapping import NANOS_PER_UNIT
+from weaklink.harness.history.formats.column_mapping import GUESSED_UNIT_NOTE, NANOS_PER_UNIT
 from weaklink.harness.history.formats.table_cells import (
     NUMERIC_TIME,
     find_shapes,
@@ -73,8 +73,11 @@ def _infer_time_units(
             for name, nanos in NANOS_PER_UNIT.items()
             if 10**18 <= Decimal(first) * nanos < 10**19
         )
-        unit = next(epoch_units, "s" if has_fractions else "ns")
-        table.notes.append(f"assuming that times are in {unit} (change this with --columns unit=)")
+        epoch_unit = next(epoch_units, "")
+        unit = epoch_unit or ("s" if has_fractions else "ns")
+        is_specified = table.field_columns.get("time") == "time"  # The format defines its unit.
+        prefix = "assuming" if epoch_unit or is_specified else GUESSED_UNIT_NOTE
+        table.notes.append(f"{prefix} that times are in {unit} (change this with --columns unit=)")
 
     units = dict.fromkeys(fields, unit or "ns")
     if "unit" not in table.mapping.settings:

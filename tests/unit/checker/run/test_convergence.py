@@ -134,3 +134,25 @@ def test_recovery_time_is_suggested_unless_logs_rule_out_a_lag(
     result = run_checker(ConvergenceChecker(), history_from_rows(dumps=dumps))
     assert result.verdict == Verdict.INVALID
     assert ("recovery_time" in result.findings[0].remedy) == may_lag
+
+
+def number_entries(first_index: int, values: str) -> list[Any]:
+    return [{"index": index, "value": value} for index, value in enumerate(values, first_index)]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "verdict"),
+    [
+        (list("abc"), list("axc"), Verdict.INVALID),
+        (list("abc"), list("xbc"), Verdict.INVALID),
+        (list("abc"), list("ab"), Verdict.VALID),
+        (list("abc"), list("bcd"), Verdict.VALID),
+        (list("ab"), list("cd"), Verdict.VALID),
+        (number_entries(1, "abc"), number_entries(2, "bc"), Verdict.VALID),
+        (number_entries(1, "ab"), number_entries(2, "x"), Verdict.INVALID),
+    ],
+)
+def test_logs_must_agree_even_if_states_do(first: Any, second: Any, verdict: Verdict) -> None:
+    """A log without indexes may start after a snapshot."""
+    dumps = {"n1": NodeState(first, None, "a"), "n2": NodeState(second, None, "a")}
+    assert run_checker(ConvergenceChecker(), history_from_rows(dumps=dumps)).verdict == verdict

@@ -89,7 +89,7 @@ _TXNS = [[txn(["w", 7, A]), txn(["r", 7, B])], [txn(["w", A, 7]), txn(["r", B, 7
 _SCRIPTS_BY_MODELS: dict[str, list[Script]] = {
     "register": _REGISTER,
     "cas-register kv bounded-staleness zookeeper": [*_REGISTER, _CAS],
-    "versioned-register": [[("write", A, 1), ("read", None, [B, 1])]],
+    "versioned-register rising-versions": [[("write", A, 1), ("read", None, [B, 1])]],
     "multi-register multi-kv": [*_TXNS, _REGISTER[1]],
     "rw-register": _TXNS,
     "list-append": [

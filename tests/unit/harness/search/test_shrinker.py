@@ -17,7 +17,7 @@ from bench.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
@@ -36,6 +36,7 @@ from weaklink.harness.search.shrinker.explicit_ops import make_ops_explicit
 from weaklink.harness.search.shrinker.failing_run import FailingRun
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import failure_signatures
+from weaklink.harness.store.signature import FailureSignature
 
 FAULTS = [
     {
@@ -302,3 +303,13 @@ def test_simulated_shrinking_counts_cpu_time_unless_the_machine_is_far_too_slow(
     )
     monkeypatch.setattr(shrink, "time", clocks)
     assert shrink._start_stopwatch(driver, max_slowdown=10)() == expected_s
+
+
+def test_trial_must_fail_with_the_recovery_phase_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without that phase, the final reads start earlier, and may break an invariant only then."""
+    plan = load_plan({"system": "toy", "workload": "register"})
+    failure = FailingRun(plan, History([]), 0, failure_time=1)
+    signature = FailureSignature("invariants", Verdict.INVALID, "warm-up")
+    trials = shrink._TrialRunner(signature, failure, timeout_s=600)
+    monkeypatch.setattr(trials, "run_once", lambda tried: None if tried == plan else failure)
+    assert trials(plan) is None

@@ -11,6 +11,7 @@ from weaklink import check
 from weaklink.checker.workloads import OTHER_CHECKERS
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.history_loader import load
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 VALID = 0
 INVALID = 1
@@ -184,3 +185,62 @@ def test_linearization_is_printed_on_request(capsys: pytest.CaptureFixture[str])
     (key,) = json.loads(capsys.readouterr().out)["linearization"]
     assert [(step["line"], step["state"]) for step in key["steps"]] == [(3, "1"), (2, "1")]
     assert check_text(text, "bank", "--show-linearization") == REJECTED
+
+
+KAFKA_OPS = [
+    ("send", '[[:send "4" 71]]', '[[:send "4" [0 71]]]'),
+    ("assign", '["4"]', '["4"]'),
+    ("poll", "[[:poll]]", "[[:poll {}]]"),
+]
+
+
+@pytest.mark.parametrize(("polled", "expected"), [('{"4" [[0 71]]}', VALID), ("{}", INVALID)])
+def test_results_that_history_edn_lacks_come_from_history_txt(polled: str, expected: int) -> None:
+    Path("store").mkdir()
+    text = edn(*map(" | ".join, KAFKA_OPS)).replace("[:poll {}]", "[:poll]")
+    Path("store/history.edn").write_text(text)
+    assert main(["check", "store", "--model", "kafka"]) == UNKNOWN
+    lines = [f"0\t:invoke\t:{f}\t{sent}\n0\t:ok\t:{f}\t{got}\n" for f, sent, got in KAFKA_OPS]
+    Path("store/history.txt").write_text("".join(lines).replace("{}", polled))
+    assert main(["check", "store", "--model", "kafka"]) == expected
+    Path("store/history.txt").write_text("".join(lines[1:]))  # It is of another test.
+    assert main(["check", "store", "--model", "kafka"]) == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("start", "stop"), [("start-partition", "stop-partition"), ("cut", "heal")]
+)
+@pytest.mark.parametrize("has_failed", [False, True])
+@pytest.mark.parametrize("outcome", ["ok", "info"])
+def test_a_failed_heal_and_a_fault_without_successes_are_shown(
+    start: str, stop: str, has_failed: bool, outcome: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def fault(f: str, error: str = "") -> str:
+        entry = f"{{:process :nemesis, :type :info, :f :{f}"
+        return f"{entry}}}\n{entry}{error}}}\n"
+
+    write = edn("write | 1 | 1")
+    during = write.replace(":ok", f":{outcome}")
+    text = write + fault(start) + during + fault(stop, ', :error "timeout"' if has_failed else "")
+    assert check_text(text, "register") == VALID
+    output = capsys.readouterr().out
+    assert (f"got an error in {stop} on line 8" in output) == has_failed
+    assert ("no operation succeeded during" in output) == (outcome == "info")
+    (interval,) = find_fault_intervals(load("h"), for_display=True)
+    assert interval.ended != has_failed
+
+
+@pytest.mark.parametrize("ending", ["\r", "\r\n"])
+def test_any_line_ending_separates_operations(ending: str) -> None:
+    lines = ["0 :invoke :write 1", "0 :ok :write 1", "0 :invoke :read nil", "0 :ok :read nil"]
+    assert check_text(ending.join(lines), "register") == INVALID
+
+
+@pytest.mark.parametrize(
+    ("columns", "expected"), [("", REJECTED), ("unit=s", INVALID), ("unit=ms", VALID)]
+)
+def test_a_bound_on_staleness_needs_the_unit_of_the_times(columns: str, expected: int) -> None:
+    flags = "--max-staleness", "500ms", "--columns", columns
+    assert (
+        check_text(table("write|1", "write|2", "read|1"), "bounded-staleness", *flags) == expected
+    )
