@@ -115,7 +115,9 @@ def classify_retry(
     remaining = find_deviations(profile.retried, retry.effects)
     outcome = _select_retry_outcome(remaining, faulted, has_succeeded=has_succeeded)
     if outcome in (None, EffectOutcome.EXTRA) and first and not faulted.is_repeatable:
-        return replace(first, context=f"{first.context}, and only a retry completes it")
+        has_deleted = any(deviation.key.kind is ChangeKind.DELETE for deviation in remaining)
+        context = f"{first.context}, and only a retry completes it"
+        return replace(first, context=context, is_completed=has_succeeded and not has_deleted)
     return _make_difference(profile, outcome, remaining, context) if outcome else None
 
 

@@ -201,6 +201,8 @@ class Difference(Struct, frozen=True):
         applied: The tables in which the first attempt had all or some of its normal effects.
         unfinished: What the first attempt left missing or changed, whatever its retry did.
         is_double_submit: Whether two requests at once caused it, rather than a fault.
+        is_completed: Whether a retry did the rest of the work, and neither repeated nor deleted
+            anything else.
     """
 
     request: str
@@ -212,6 +214,7 @@ class Difference(Struct, frozen=True):
     applied: tuple[TableKey, ...] = ()
     unfinished: tuple[Deviation, ...] = ()
     is_double_submit: bool = False
+    is_completed: bool = False
 
     @property
     def is_half_done(self) -> bool:
@@ -229,4 +232,4 @@ class Difference(Struct, frozen=True):
         """
         if self.outcome in (EffectOutcome.APPLIED_ALTHOUGH_REJECTED, EffectOutcome.EXTRA):
             return any(deviation.key.kind is ChangeKind.DELETE for deviation in self.deviations)
-        return True
+        return not self.is_completed

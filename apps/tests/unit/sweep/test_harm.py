@@ -119,6 +119,29 @@ def test_spent_token_alone_is_no_half_done_work(
     assert [found.outcome for found in classify_case(learn_profile([normal]), case)] == outcomes
 
 
+DELETED_CART = TableChange(TableKey("db", "carts", ChangeKind.DELETE), 1)
+
+
+@pytest.mark.parametrize(
+    ("retry", "outcome", "is_harmful"),
+    [
+        (observe(302, order(), MAILS), "partial", False),
+        (observe(302, order(), mail("user1", "shop", "admin")), "partial", False),
+        (observe(302, order(), MAILS, DELETED_CART), "partial", True),
+        (observe(500, order(), MAILS), "partial", True),
+        (observe(403, order()), "partial", True),
+        (observe(302, order()), "stuck", True),
+        (observe(302, order(), mail("user1", "shop", "shop")), "doubled-by-retry", True),
+        (observe(302, order(status="pending"), MAILS), "changed", True),
+    ],
+)
+def test_partial_write_is_for_review_only_if_a_retry_completes_it(
+    retry: RequestObservation, outcome: str, is_harmful: bool
+) -> None:
+    [found] = classify(observe(500, order()), retry)
+    assert (found.outcome, found.is_harmful) == (outcome, is_harmful)
+
+
 def test_traceback_before_a_successful_retry_is_no_second_mail() -> None:
     retry = observe(302, order(), mail("admin", "user1", "shop"))
     [found] = classify(observe(500, mail("admin")), retry)
