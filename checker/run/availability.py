@@ -49,6 +49,7 @@ class AvailabilityChecker:
         allow_late_recovery: Whether a recovery after `recovery_time` is only a warning.
         requests_may_wait: Whether any request may take arbitrarily long in a healthy system, as
             in a recipe that waits for other clients.
+        has_capacity_limit: Whether the clients can overload a healthy system.
         clients_retry: Whether clients repeat a request that a fault has lost.
     """
 
@@ -60,6 +61,7 @@ class AvailabilityChecker:
         recovery_time: Nanos | None = 0,
         allow_late_recovery: bool = True,
         requests_may_wait: bool = False,
+        has_capacity_limit: bool = False,
         clients_retry: bool = False,
         nodes: Sequence[str] = (),
     ) -> None:
@@ -69,6 +71,7 @@ class AvailabilityChecker:
         )
         self._allow_late_recovery = allow_late_recovery
         self._requests_may_wait = requests_may_wait
+        self._has_capacity_limit = has_capacity_limit
         self._clients_retry = clients_retry
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -147,7 +150,9 @@ class AvailabilityChecker:
         )
         problem = recovery.find_lasting_problem()
         if not (problem or self._requests_may_wait):
-            problem = recovery.find_hung_request(clients_retry=self._clients_retry)
+            problem = recovery.find_hung_request(
+                clients_retry=self._clients_retry, has_capacity_limit=self._has_capacity_limit
+            )
         problem = problem or recovery.time_recovery() or recovery.time_episodes()
         problem = problem or recovery.find_silent_node()
         if problem is None:

@@ -14,6 +14,7 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.run.overload import LoadEvidence
 from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_ledger
 from weaklink.harness.analysis.outages import find_failure_series
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
@@ -241,15 +242,25 @@ class RecoveryVerdict:
                 first = other
         return first.end
 
-    def find_hung_request(self, *, clients_retry: bool) -> Violation | None:
-        """Return the violation of a request that stayed pending although all faults had ended."""
+    def find_hung_request(
+        self, *, clients_retry: bool, has_capacity_limit: bool
+    ) -> Violation | None:
+        """Return the violation of a request that stayed pending although all faults had ended.
+
+        Args:
+            clients_retry: Whether clients repeat a request that a fault has lost.
+            has_capacity_limit: Whether the clients can overload a healthy system.
+        """
         limit = SERVICE_TIMEOUT if self._allow_late_recovery else self._limit
+        load = LoadEvidence(self._requests, self._healed_at, limit) if has_capacity_limit else None
         for request in self._requests:
             start = max(request.start, self._healed_at)
             if request.end - start <= limit or may_block(request.call.invoke):
                 continue
             if request.stage is RunStage.FINAL_READS and request.is_served:
                 continue  # It may have drained a long queue.
+            if load and load.may_explain(request):
+                continue
             if clients_retry or request.start >= self._healed_at:
                 message = (
                     f"{_describe_request_and_node(request)} hung for "

@@ -144,12 +144,11 @@ class CheckerBuilder:
         plan = self._plan
         workload = self._built.workload
         is_composed = workload.wrap_client is not None and not workload.native_operations
-        # The clients can overload a healthy system that has a limited capacity.
-        can_be_overloaded = bool(plan.service_times) or limits_bandwidth(plan)
         return AvailabilityChecker(
             recovery_time=self._recovery_time,
             allow_late_recovery=plan.recovery_time is None,
-            requests_may_wait=can_be_overloaded or is_composed,
+            requests_may_wait=is_composed,
+            has_capacity_limit=bool(plan.service_times) or limits_bandwidth(plan),
             clients_retry=plan.system.name in STATE_MACHINE_SYSTEMS,
             nodes=self._built.nodes,
         )

@@ -27,6 +27,7 @@ from weaklink.harness.search.shrinker.explicit_faults import extract_applied_fau
 from weaklink.harness.search.shrinker.failing_run import make_failing_run
 
 FIXED_KEYS = {"name": "register", "writes_per_key": "unlimited"}
+BUSY_AFTER_FAULT: dict[str, Any] = {"time_limit": "6s", "concurrency": 12}
 NO_SEQUENCE = "tests.support.fakes.scripted_store:register_without_sequence"
 
 
@@ -309,6 +310,38 @@ def test_one_stall_of_the_machine_fails_nothing(stall_at_s: float) -> None:
 def test_single_request_must_not_hang(seconds: int, verdict: str) -> None:
     latencies = [seconds * SECOND]
     assert judge(lambda request: request.age_s > 1 and latencies and latencies.pop()) == verdict
+
+
+@pytest.mark.parametrize(
+    ("seconds", "verdict"),
+    [
+        ([50], "invalid request-hung"),
+        ([50, 50], "invalid request-hung"),
+        ([2, 50], "invalid request-hung"),
+        ([10, 50], "pass"),
+        ([20], "pass"),
+    ],
+    ids=str,
+)
+def test_capacity_limit_excuses_a_hang_only_if_other_requests_were_slow(
+    seconds: list[int], verdict: str
+) -> None:
+    latencies = [count * SECOND for count in seconds]
+
+    def script(request: StoreRequest) -> Any:
+        return request.age_s > 1 and latencies and latencies.pop()
+
+    assert judge(script, service_times={"default": "10us"}, **BUSY_AFTER_FAULT) == verdict
+
+
+def test_capacity_limit_excuses_a_hang_that_no_request_overtook() -> None:
+    def script(request: StoreRequest) -> Any:
+        return 1 < request.age_s < 40 and request.node == "n1" and 50 * SECOND
+
+    assert "request-hung" in judge(script, **BUSY_AFTER_FAULT)
+    assert "request-hung" not in judge(
+        script, service_times={"default": "10us"}, **BUSY_AFTER_FAULT
+    )
 
 
 def test_pending_delay_makes_a_failure_unknown() -> None:
