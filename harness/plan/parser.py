@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode, OptionError, Options, convert_fields
 from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.plan.declared_secrets import check_declared_secrets
 from weaklink.harness.plan.matrix import MatrixCell, PlanMatrix
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.migration import migrate_plan
@@ -272,6 +273,7 @@ class PlanDraft:
             for section in plan.sections:
                 plan = section.complete(plan, tree)
                 errors += section.check(plan, tree)
+            errors += check_declared_secrets(plan, tree, self._environ)
 
         if plan and self._source_cell:
             plan = replace(plan, source_cell=self._source_cell)

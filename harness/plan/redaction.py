@@ -10,6 +10,7 @@ values get equal pseudonyms and different values different ones, so checkers can
 from __future__ import annotations
 
 import json
+import math
 import mmap
 import os
 import re
@@ -42,6 +43,7 @@ T = TypeVar("T")
 
 _ZERO_RUN = bytes(256)
 _ZEROS = re.compile(b"\0*")
+_NUMBER = re.compile(r"-?\d+(\.\d+)?")
 _MATCHES_NOTHING = r"\A(?!)"
 
 # Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
@@ -102,15 +104,24 @@ class _SubstringIndex:
         return self._candidates.sub(replace_in_candidate, text)
 
 
-def _find_code_secrets(plan: Plan) -> list[tuple[str, str]]:
-    """Return the secret variables that a plan's Python code could read from `os.environ`."""
-    if not any(section.reads_environment(plan) for section in plan.sections):
-        return []
-    return [
-        (name, value)
-        for name, value in sorted(os.environ.items())
-        if name in plan.secrets or (is_secret_variable(name) and not is_ordinary_value(value))
-    ]
+def is_redactable(text: str) -> bool:
+    """Return whether a secret is distinctive enough to be replaced wherever it occurs."""
+    return len(text) >= MIN_SECRET_LENGTH and not _NUMBER.fullmatch(text)
+
+
+def _find_shell_secrets(plan: Plan) -> list[tuple[str, str]]:
+    """Return the declared secrets, and those that a plan's Python code could read.
+
+    The plan need not use a declared secret itself: it may be part of another variable.
+    """
+    names = set(plan.secrets)
+    if any(section.reads_environment(plan) for section in plan.sections):
+        names.update(
+            name
+            for name, value in os.environ.items()
+            if is_secret_variable(name) and not is_ordinary_value(value)
+        )
+    return [(name, os.environ[name]) for name in sorted(names) if name in os.environ]
 
 
 class SecretRedactor:
@@ -128,16 +139,16 @@ class SecretRedactor:
         ]
         candidates = [
             (name, part)
-            for name, value in (*find_file_secrets(plan), *from_shell, *_find_code_secrets(plan))
+            for name, value in (*find_file_secrets(plan), *from_shell, *_find_shell_secrets(plan))
             for part in (*_split_secret(value), *_split_secret(restore_braces(value)))
-            if len(part) >= MIN_SECRET_LENGTH and not part.isdigit()
+            if is_redactable(part)
         ]
         saved = dump_plan(plan) if candidates else ""
         self._placeholders = {
             variant: f"${{{name}}}"
             for name, part in candidates
             if part not in saved
-            for variant in _encode_variants(part)
+            for variant in _encode_variants(part) | _encode_base64_fragments(part)
         }
 
         longest_first = sorted(self._placeholders, key=len, reverse=True)
@@ -393,6 +404,23 @@ def _encode_variants(text: str) -> set[str]:
     ]
     in_quotes = repr(text)[1:-1], text.replace("'", "'\"'\"'")
     return {text, *in_json, *in_quotes, quote(text), quote(text, ""), quote_plus(text)}
+
+
+def _encode_base64_fragments(text: str) -> set[str]:
+    """Return the characters that `text` determines in base64, at each of its three alignments.
+
+    A `Basic` header encodes a password after a name of any length.
+
+    >>> sorted(_encode_base64_fragments("hunter2"))
+    ['aHVudGVyM', 'h1bnRlcj', 'odW50ZXIy']
+    """
+    fragments = set()
+    for offset in range(3):
+        data = bytes(offset) + os.fsencode(text)
+        start = math.ceil(offset * 8 / 6)
+        end = len(data) * 8 // 6
+        fragments.add(b64encode(data).decode()[start:end])
+    return fragments
 
 
 def _make_pattern(text: str) -> str:

@@ -8,11 +8,12 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, truncate_middle
+from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, PlanError, truncate_middle
 from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, invoke, observation
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.runner.driving import OpRecorder
 
 TOKEN = 'sk/9Xq"7-live'
@@ -39,9 +40,60 @@ def test_parts_and_encodings_of_a_secret_are_redacted() -> None:
     assert secrets.redact(output) == {"why": ["${URL}", "> ${PEM}", '"${T}"', "/?t=${T}"]}
 
 
-@pytest.mark.parametrize("value", ["on", "20417123", "register"])
-def test_short_numeric_or_already_public_values_are_not_secrets(value: str) -> None:
-    assert not plan_secrets("{command: [app, '${X}']}", X=value)
+UNREDACTABLE = ["on", "20417123", "-204171.5", "register", "ab\ncd\nef", "  abc  "]
+
+
+@pytest.mark.parametrize("value", UNREDACTABLE)
+@pytest.mark.parametrize("system", ["{command: [app, '${X}']}", "{command: [app], env_file: vars}"])
+def test_declared_secret_that_cannot_be_redacted_is_refused(system: str, value: str) -> None:
+    Path("vars").write_text(f'X="{value}"')
+    Path("p.yaml").write_text(f"system: {system}\nworkload: register\nsecrets: [X]\n")
+    environ = {"X": value} if "${X}" in system else {}
+    with pytest.raises(PlanError) as refusal:
+        read_plan(Path("p.yaml"), environ=environ)
+    (issue,) = refusal.value.issues
+    assert issue.location.line == 3 and value not in issue.message.split()
+    assert read_plan(Path("p.yaml"), environ=UnexpandedEnviron()).secrets == ("X",)
+
+
+@pytest.mark.parametrize("value", UNREDACTABLE)
+def test_variable_that_only_looks_secret_may_have_any_value(value: str) -> None:
+    Path("p.yaml").write_text("system: {command: [app, '${MAX_TOKENS}']}\nworkload: register\n")
+    assert not SecretRedactor(read_plan(Path("p.yaml"), environ={"MAX_TOKENS": value}))
+
+
+def test_declared_secret_is_refused_only_in_a_field_that_would_save_it() -> None:
+    plan = "system: raft\nworkload: register\nsecrets: [X]\ntitle: '${X}'\ndescription: a ${X}\n"
+    Path("p.yaml").write_text(plan + "logs: {forbid: '${X}'}")
+    assert "9Xq" not in dump_plan(read_plan(Path("p.yaml"), environ={"X": TOKEN}))
+    Path("p.yaml").write_text(plan + "nemesis: {fault: kill, targets: '${X}'}")
+    with pytest.raises(PlanError, match=r"nemesis\.targets") as refusal:
+        read_plan(Path("p.yaml"), environ={"X": TOKEN})
+    assert "9Xq" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("user", ["", "a:", "me:", "you:"])
+@pytest.mark.parametrize("ending", ["", "\n", "@db"])
+def test_secret_is_redacted_within_base64(user: str, ending: str) -> None:
+    secrets = plan_secrets("{command: [app, '${X}']}", X=TOKEN)
+    redacted = secrets.redact(b64encode(f"{user}{TOKEN}{ending}".encode()).decode())
+    before, placeholder, after = redacted.partition("${X}")
+    assert placeholder and len(before) <= len(user) + 2 and len(after) <= len(ending) + 5
+    other = b64encode(f"{user}{TOKEN.upper()}{ending}".encode()).decode()
+    assert secrets.redact(other) == other
+
+
+def test_declared_secret_may_be_empty() -> None:
+    assert not plan_secrets("{command: [app, '${X}']}", X="")
+
+
+def test_declared_secret_inside_another_variable_is_redacted_alone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("PIN", "hunter2")
+    monkeypatch.setenv("LOGIN", "me:hunter2")
+    Path("p.yaml").write_text("{system: {command: ['${LOGIN}']}, workload: set, secrets: [PIN]}")
+    assert SecretRedactor(read_plan(Path("p.yaml"))).redact("got hunter2") == "got ${PIN}"
 
 
 def test_redaction_skips_longer_words_faults_and_roles() -> None:
