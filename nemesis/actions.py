@@ -445,7 +445,8 @@ class ActionResult(Struct, frozen=True):
     - `StopStalls`: `{"stalls": n}`, unless no thread stalled.
     - `WipeNode`: `{"records": n}`, or `{"files": n}` for an external program.
     - `HealLinks`: the nonzero counts "dropped", "delayed", "lost", "duplicated" and "reordered",
-      or "requests" and "connections" after a `ConnectionFault`.
+      or "requests" and "connections" after a `ConnectionFault`. "bypassed" counts the links on
+      which nodes were connected directly, so that TCP relays could not affect them.
     - `BumpClock` and `StrobeClock`: `{"moved_ms": n}`, as measured on the node's clock.
     - `ResetClock`: `{"off_ms": n}`, the offset before the reset.
     - `PowerFailure`: `{"signal": 9, "lost": records}`, and `{"torn": 1}` for a torn write.

@@ -32,6 +32,10 @@ _STOPPING_EFFECTS = (NodeEffect.PAUSED, NodeEffect.DOWN, NodeEffect.RESTARTED, N
 _UNSYNCED_REMEDY = (
     "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
 )
+_BYPASS_REMEDY = (
+    "Give the program its peers' addresses only through placeholders, and let it advertise "
+    "`{public_client}`. Or use `network_backend: nft`; `weaklink doctor` says what that needs."
+)
 _WIPE_REMEDY = "Add nodes, or let the fault end at a time when the other members are healthy."
 _REQUEST_REMEDY = (
     "Correct the request or command that failed. If it is slow, raise `admin_timeout`."
@@ -100,6 +104,9 @@ class FaultsAppliedChecker:
         faults = find_fault_intervals(history)
         for (kind, package), fault_events in packages:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
+            if metrics.get("bypassed"):
+                problems.append(_explain_bypass(kind, fault_events[0].name))
+                continue
             if package in self.optional_effects or (self.in_episodes and not metrics["installed"]):
                 continue
             if not metrics["scheduled"]:  # Only the final heal ran.
@@ -179,6 +186,11 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
     installed = sum(event.is_start and event.state == INSTALLED for event in reported)
     metrics = {"scheduled": sum(event.is_start for event in fault_events), "installed": installed}
     return metrics | dict(sorted(counts.items()))
+
+
+def _explain_bypass(kind: str, name: str) -> Finding:
+    message = f"{name} missed some connections, because nodes made them directly, past the relays"
+    return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, remedy=_BYPASS_REMEDY, fault=kind)
 
 
 def _not_scheduled_finding(kind: str, name: str) -> Finding:

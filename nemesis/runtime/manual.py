@@ -257,6 +257,9 @@ class FaultInjector(ABC):
                     fault.evidence.update(
                         {name: count for name, count in result.evidence.items() if count}
                     )
+            if require_effect and "bypassed" in fault.evidence:
+                message = f"{description} missed connections that nodes made past the TCP relays"
+                raise FaultError(message, code=ErrorCode.FAULT_WITHOUT_EFFECT)
             if require_effect and not fault.evidence:
                 message = f"{description} had no effect, because it affected no traffic"
                 raise FaultError(message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=NO_EFFECT_HINT)

@@ -61,6 +61,7 @@ from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.host import Host, RemoteHost, distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
+from weaklink.harness.drivers.live.network.bypass_watch import BypassWatch
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network_selection import select_network_class
 from weaklink.harness.drivers.live.options import LiveOptions
@@ -148,6 +149,7 @@ class ExternalCluster(LiveCluster):
         self.system = system
         self._max_replica_stall = system.capabilities.max_replica_stall
         self.network = self._create_network()
+        self._bypass_watches: dict[str, BypassWatch] = {}  # By the tag of a link fault.
         self._clocks = self._clocks_class(config.nemesis)
         self._disks = self._disks_class(
             config.nemesis, options, needs_ordered_writes=system.capabilities.needs_ordered_writes
@@ -312,6 +314,8 @@ class ExternalCluster(LiveCluster):
             cleanup.push_async_callback(super().close)
             cleanup.push_async_callback(self.network.close)
             self._supervisor.close()
+            for watch in self._bypass_watches.values():
+                watch.cancel()
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node, and wait until it accepts connections.
@@ -792,8 +796,20 @@ class ExternalCluster(LiveCluster):
         assert isinstance(action, ResetConnections), f"unknown action {action!r}"
         self._reset_counts[action.tag] = self.network.reset_connections(action.links)
 
+    async def apply_link_fault(self, action: DropLinks | ShapeLinks) -> ActionResult:
+        """Start disturbing the action's links, and look for connections that escape that."""
+        result = await super().apply_link_fault(action)
+        if watch := self.network.watch_for_bypasses(action.links):
+            self._bypass_watches[action.tag] = watch
+        return result
+
     async def heal_link_fault(self, tag: str) -> ActionResult:
         """Heal a link fault or a connection fault. The result counts what it affected."""
+        if watch := self._bypass_watches.pop(tag, None):
+            result = await super().heal_link_fault(tag)
+            if bypassed := await watch.finish():
+                return replace(result, evidence={**result.evidence, "bypassed": bypassed})
+            return result
         if tag not in self._reset_counts:
             return await super().heal_link_fault(tag)
         self.link_fault_tags.discard(tag)

@@ -15,6 +15,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddre
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.network import peer_identity
+from weaklink.harness.drivers.live.network.bypass_watch import BypassWatch
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
@@ -123,6 +124,10 @@ class ExternalNetwork:
         assert self._relays is not None, "only TCP relays can reset connections on these hosts"
         return self._relays.reset_connections(links)
 
+    def watch_for_bypasses(self, links: Sequence[DirectedLink]) -> BypassWatch | None:
+        """Start to look for connections that escape a fault. Only TCP relays can be bypassed."""
+        return BypassWatch(links, self._list_sessions) if self._relays else None
+
     async def has_connected(self, member: ClusterMember) -> bool:
         """Return whether a node has opened a TCP connection.
 
@@ -200,8 +205,10 @@ class ExternalNetwork:
 
     def _identify_caller(self, connection: socket.socket) -> NodeId:
         """Return the node that opened a connection, or "" if that is unknown."""
-        pids = {node.process.pid: node.name for node in self._nodes.values() if node.process}
-        return peer_identity.identify_by_socket_owner(connection, pids)
+        return peer_identity.identify_by_socket_owner(connection, self._list_sessions())
+
+    def _list_sessions(self) -> dict[int, NodeId]:
+        return {node.process.pid: node.name for node in self._nodes.values() if node.process}
 
 
 async def run_nft(host: Host, command: Sequence[str], script: str) -> None:

@@ -34,6 +34,7 @@ _NO_TIME_WAIT = struct.pack("ii", 1, 0)
 TCP_LISTEN = "0A"  # A socket state in /proc/net/tcp.
 # Columns of /proc/net/tcp.
 LOCAL_ADDRESS_COLUMN = 1
+REMOTE_ADDRESS_COLUMN = 2
 STATE_COLUMN = 3
 UID_COLUMN = 7
 INODE_COLUMN = 9

@@ -326,6 +326,69 @@ def test_partition_at_shared_address_blocks_only_partitioned_peers(
     )
 
 
+# On a read, n1 connects to n2 and stays connected. It finds n2's real address in a shared file.
+GOSSIP_SOURCE = """
+import pathlib, socket, sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+node, directory, route, own, *peers = sys.argv[1:]
+pathlib.Path(directory, node).write_text(own)
+connections = []
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        if node == "n1":
+            peer = pathlib.Path(directory, "n2").read_text() if route == "direct" else peers[0]
+            connections.append(socket.create_connection(peer.split(":")))
+            connections[-1].sendall(b"GET / HTTP/1.1\\r\\n\\r\\n")
+            connections[-1].recv(1)
+        self.send_response(200)
+        self.send_header("Content-Length", "1")
+        self.end_headers()
+        self.wfile.write(b"1")
+
+Handler.protocol_version = "HTTP/1.1"
+host, port = own.split(":")
+ThreadingHTTPServer((host, int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("route", ["direct", "relayed"])
+@pytest.mark.parametrize(
+    "hosts", ["local", pytest.param("namespaces", marks=pytest.mark.needs("hosts: namespaces"))]
+)
+def test_direct_connection_on_a_cut_link_is_reported(
+    hosts: str, route: str, tmp_path: Path
+) -> None:
+    (tmp_path / "addresses").mkdir()
+    arguments = ["{node}", str(tmp_path / "addresses"), route, "{address}:{client}", "{each_peer}"]
+    program = {
+        "files": {"gossip.py": GOSSIP_SOURCE},
+        "command": [sys.executable, "gossip.py", *arguments],
+        "peer_format": "{address}:{client}",
+        "client": {"http": {"read": {"get": "/"}}},
+        "timeout": "20s",
+    }
+
+    def scenario() -> Any:
+        assert (yield RunOp("read", None, "n1")).value == 1
+        for peer, is_bypassed in (("n2", route == "direct"), ("n3", False)):
+            yield InjectActions((DropLinks("cut", (("n1", peer), (peer, "n1"))),))
+            (healed,) = yield InjectActions((HealLinks("cut"),))
+            assert healed.evidence.get("bypassed") == (2 if is_bypassed else None)
+
+    run_scenario(
+        LiveDriver(),
+        scenario,
+        system="program",
+        system_options=program,
+        options={"network_backend": "proxy"},
+        hosts=hosts,
+        directory=tmp_path,
+    )
+
+
 @pytest.mark.linux
 @pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:127.0.0.1"])
 def test_connection_owner_lookup_does_not_scan_socket_table(

@@ -12,8 +12,8 @@ serves all sources, and peer_identity.py identifies each of them. That happens t
 that ignore LD_PRELOAD and share the machine's network: they can connect across a partition, but no
 data passes.
 
-A program that learns the real addresses of its peers bypasses the relays. The run then reports that
-the partition had no effect.
+A program that learns the real addresses of its peers bypasses the relays. bypass_watch.py notices
+that, and the run then has no verdict.
 """
 
 from __future__ import annotations

@@ -26,6 +26,17 @@ def partition_events(start: float, end: float, package: str = "", **evidence: in
     ]
 
 
+@pytest.mark.parametrize("optional", [(), ("p",)])
+def test_partition_that_one_injection_shows_to_be_bypassed_is_unknown(optional: Any) -> None:
+    history = build_history(
+        partition_events(0, 10, "p", dropped=3),
+        partition_events(20, 30, "p", dropped=4, bypassed=2),
+    )
+    result = run_checker(FaultsAppliedChecker(optional_effects=optional), history)
+    assert result.verdict is Verdict.UNKNOWN
+    assert [finding.code for finding in result.findings] == ["fault-without-effect"]
+
+
 def test_applied_faults_are_valid_with_metrics() -> None:
     history = build_history(partition_events(0, 10, dropped=3), partition_events(20, 30, dropped=4))
     assert run_checker(FaultsAppliedChecker(), history) == CheckResult(
