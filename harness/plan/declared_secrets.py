@@ -25,7 +25,7 @@ def check_declared_secrets(
     saved_fields = {
         name: field.removeprefix(".")
         for (field, value), written in tree.collect_variables().items()
-        if value != written  # A title is not expanded.
+        if field not in (".title", ".description")  # These are not expanded.
         if (stable_field_path(field), value) not in plan.variables
         for name in find_variable_names([written])
     }
