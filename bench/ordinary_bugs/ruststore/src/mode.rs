@@ -1,0 +1,46 @@
+//! The values of `--mode`. The README describes each one.
+
+macro_rules! modes {
+    ($($variant:ident = $name:literal,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq)]
+        pub enum Mode { $($variant),* }
+
+        pub const MODES: &[(&str, Mode)] = &[$(($name, Mode::$variant)),*];
+    };
+}
+
+modes! {
+    Plain = "plain",
+    ForgottenPromise = "d01-forgotten-promise",
+    OwnValueWins = "d02-own-value-wins",
+    CommitIgnoresBallot = "d03-commit-ignores-ballot",
+    ReplyBySlot = "d04-reply-by-slot",
+    UnconfirmedRead = "d05-unconfirmed-read",
+    ReadBeforeRecovery = "d06-read-before-recovery",
+    LeaderlessRead = "d07-leaderless-read",
+    SyncOnTimer = "d08-sync-on-timer",
+    TornTailKept = "d09-torn-tail-kept",
+    UnsyncedSnapshot = "d10-unsynced-snapshot",
+    CompactionDropsTail = "d11-compaction-drops-tail",
+    SnapshotOmitsResults = "d12-snapshot-omits-results",
+    PromiseOmitsSnapshot = "d13-promise-omits-snapshot",
+    SnapshotMerged = "d14-snapshot-merged",
+    RetryWithNewId = "d15-retry-with-new-id",
+    TimeoutSaysFailed = "d16-timeout-says-failed",
+    RequestIdsReused = "d17-request-ids-reused",
+    CasCheckedEarly = "d18-cas-checked-early",
+    TokenCounterLost = "d19-token-counter-lost",
+    SplitTransfer = "d20-split-transfer",
+    LoggedReads = "v1-logged-reads",
+    FollowersRefuse = "v2-followers-refuse",
+    RotatingLeader = "v3-rotating-leader",
+    SparseTokens = "v4-sparse-tokens",
+    SlowGroupCommit = "v5-slow-group-commit",
+    ConstantSnapshots = "v6-constant-snapshots",
+}
+
+impl Mode {
+    pub fn parse(name: &str) -> Option<Mode> {
+        MODES.iter().find(|mode| mode.0 == name).map(|mode| mode.1)
+    }
+}
