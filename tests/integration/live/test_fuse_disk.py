@@ -28,7 +28,7 @@ from weaklink.harness.drivers.live.disks.wal import (
     set_sync_delay,
 )
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
-from weaklink.harness.drivers.live.hosts.process_tree import kill_trees
+from weaklink.harness.drivers.live.hosts.process_tree import freeze_process, kill_trees
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.shared_int_array import read_slots
 from weaklink.nemesis.actions import PowerFailure
@@ -203,6 +203,17 @@ def test_sync_interrupted_by_kill_is_not_durable(disk: FuseDiskMount) -> None:
     with start_slow_sync(disk.data_dir / "log") as syncer:
         syncer.kill()
         syncer.wait(10)  # The kill must interrupt the 60 s delay.
+    assert disk.power_fail() == {"files": 1, "bytes": 4}
+
+
+def test_sync_of_a_frozen_process_never_completes(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"word", sync=False)
+    set_sync_delay(str(disk.data_dir), 2_000_000_000)
+    with start_slow_sync(disk.data_dir / "log") as syncer:
+        freeze_process(syncer.pid)
+        time.sleep(2.5)
+        syncer.kill()
+        syncer.wait(10)
     assert disk.power_fail() == {"files": 1, "bytes": 4}
 
 

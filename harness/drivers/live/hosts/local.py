@@ -398,6 +398,8 @@ class LocalProcess:
 
     async def freeze(self) -> None:
         self.signal(signal.SIGSTOP)  # This reaches most programs at once. The search takes longer.
+        if not self.is_reaped:
+            process_tree.freeze_process(self.pid)
         await asyncio.to_thread(process_tree.freeze_trees, [self.root])
 
     async def dump_stacks(self, log_path: str) -> None:

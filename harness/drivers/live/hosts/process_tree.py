@@ -91,20 +91,25 @@ def freeze_trees(roots: Collection[TreeRoot]) -> None:
     _freeze_all(_TreeScanner(roots))
 
 
-def _freeze_all(scanner: _TreeScanner) -> None:
+def freeze_process(pid: int) -> None:
+    """Send SIGSTOP to a process and to each of its threads, whose slow syncs then never finish."""
     from weaklink.harness.drivers.live.hosts import libc
 
+    if _read_proc_file(f"/proc/{pid}/comm").strip() == TRACKER_NAME:
+        return
+    _send_signal(signal.SIGSTOP, [pid])
+    if os.uname().machine in libc.TKILL_BY_ARCH:
+        for thread in _list_threads(pid):
+            with contextlib.suppress(OSError):  # It has just exited.
+                libc.signal_thread(thread, signal.SIGSTOP)
+
+
+def _freeze_all(scanner: _TreeScanner) -> None:
     frozen: set[int] = set()
     while pids := scanner.scan().keys() - frozen:
         frozen |= pids
         for pid in pids:
-            if _read_proc_file(f"/proc/{pid}/comm").strip() == TRACKER_NAME:
-                continue
-            _send_signal(signal.SIGSTOP, [pid])
-            if os.uname().machine in libc.TKILL_BY_ARCH:
-                for thread in _list_threads(pid):
-                    with contextlib.suppress(OSError):  # It has just exited.
-                        libc.signal_thread(thread, signal.SIGSTOP)
+            freeze_process(pid)
 
 
 def resume_trees(roots: Collection[TreeRoot]) -> None:

@@ -155,8 +155,8 @@ static int truncate_file(int fd, off_t size) {
     return mark_dirty(fd, size, st.st_size);
 }
 
-/* Return whether a thread has SIGKILL pending. Such a thread still waits for its FUSE reply. */
-static int is_killed(pid_t thread) {
+/* Return whether a signal is pending for this thread alone. It still waits for its FUSE reply. */
+static int has_pending_signal(pid_t thread, int signal_number) {
     char path[32], line[128];
     unsigned long long pending = 0;
     snprintf(path, sizeof path, "/proc/%d/status", thread);
@@ -165,7 +165,7 @@ static int is_killed(pid_t thread) {
     while (fgets(line, sizeof line, status) && sscanf(line, "SigPnd: %llx", &pending) != 1)
         continue;
     fclose(status);
-    return pending >> (SIGKILL - 1) & 1;
+    return pending >> (signal_number - 1) & 1;
 }
 
 static int64_t monotonic_ns(void) {
@@ -175,16 +175,18 @@ static int64_t monotonic_ns(void) {
 }
 
 /* Wait for the sync delay of a slow disk. Return -EINTR if the caller is killed meanwhile, or 0.
- * A killed program waits for its last reply, so its sync would otherwise always complete. */
+ * A killed program waits for its last reply, so its sync would otherwise always complete.
+ * A thread with a SIGSTOP of its own is about to be killed (see `freeze_trees`), so it waits too. */
 static int delay_sync(void) {
     const int64_t poll_ns = 10000000, end = monotonic_ns() + control[DELAY_SLOT];
     pid_t caller = fuse_get_context()->pid;
     if (control[DELAY_SLOT] <= 0) return 0;
     __atomic_fetch_add(&control[DELAYED_SYNCS_SLOT], 1, __ATOMIC_RELAXED);
-    for (int64_t remaining; (remaining = end - monotonic_ns()) > 0;) {
-        struct timespec duration = {0, remaining < poll_ns ? remaining : poll_ns};
+    for (int64_t remaining = control[DELAY_SLOT];
+         remaining > 0 || has_pending_signal(caller, SIGSTOP); remaining = end - monotonic_ns()) {
+        struct timespec duration = {0, remaining > 0 && remaining < poll_ns ? remaining : poll_ns};
         nanosleep(&duration, NULL);
-        if (is_killed(caller)) return -EINTR;
+        if (has_pending_signal(caller, SIGKILL)) return -EINTR;
     }
     return 0;
 }
