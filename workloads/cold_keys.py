@@ -37,7 +37,7 @@ class ColdKeys:
         self._rng = rng
         self._has_second_update: dict[Any, bool] = {}  # For each cold key.
         self._written_once: list[int] = []
-        self._recently_updated: list[int] = []
+        self._recent_updates: dict[int, str] = {}
 
     def redirect(self, op: Op) -> Op:
         """Return `op`, or the same operation on a cold key."""
@@ -58,15 +58,14 @@ class ColdKeys:
         is_update = event.type == OK and event.f in ("write", "delete")
         if not is_update or event.key not in self._has_second_update:
             return
-        self._recently_updated.append(event.key)
+        self._recent_updates[event.key] = event.f
         if not self._has_second_update[event.key]:
             self._written_once.append(event.key)
 
-    def take_recently_updated(self) -> list[int]:
-        """Return the cold keys with an acknowledged update since the previous call."""
-        keys = list(dict.fromkeys(self._recently_updated))
-        self._recently_updated.clear()
-        return keys
+    def take_recent_updates(self) -> dict[int, str]:
+        """Return the last acknowledged update of each cold key since the previous call."""
+        updates, self._recent_updates = self._recent_updates, {}
+        return updates
 
 
 def list_checkpoint_reads(
@@ -75,11 +74,15 @@ def list_checkpoint_reads(
     """Return reads of a sample of the keys through each node.
 
     An episode most often damages what was written during it, so those cold keys get up to two
-    thirds of the reads. The others go to keys of any age.
+    thirds of the reads. Deleted ones are rare, and get up to half of those. The other reads go to
+    keys of any age.
     """
     room = max(3, CHECKPOINT_READS // len(nodes))
-    recent = cold.take_recently_updated()
-    keys = rng.sample(recent, min(len(recent), room * 2 // 3))
+    updates = cold.take_recent_updates()
+    deleted = [key for key, f in updates.items() if f == "delete"]
+    keys = rng.sample(deleted, min(len(deleted), room // 3))
+    recent = [key for key in updates if key not in keys]
+    keys += rng.sample(recent, min(len(recent), room * 2 // 3 - len(keys)))
     others = [key for key in (*pool.active, *pool.retired) if key not in keys]
     keys += rng.sample(others, min(len(others), room - len(keys)))
     reads = [invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)]

@@ -43,6 +43,10 @@ def _fault(name: str, duration: str = "", **options: Any) -> ComponentSpec:
     return ComponentSpec(name, {**options, "duration": duration} if duration else options)
 
 
+# They return in reverse order, so the first majority includes the visited node.
+_KILL_OTHERS = (_fault("kill", "0s", targets=SOME_OTHERS), _fault("kill", "100ms", targets=OTHERS))
+
+
 def count_nodes(system: System) -> int:
     """Return how many nodes are under test, in all services."""
     services = list_tested_services(system)
@@ -90,17 +94,18 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     slow_disk = _fault("slow-disk", "700ms", delay="300ms")
     yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), (slow_disk,))
     # It is behind, perhaps with a longer log, and is part of the first majority to return.
-    kills = (_fault("kill", "0s", targets=SOME_OTHERS), _fault("kill", "100ms", targets=OTHERS))
-    yield StandardEpisode("stale-candidate", (_fault("partition", "1ms"), *kills), min_nodes=2)
-    # No node has more than what it has synced. The one that has the most returns last.
+    yield StandardEpisode(
+        "stale-candidate", (_fault("partition", "1ms"), *_KILL_OTHERS), min_nodes=2
+    )
+    # No node has more than what it has synced, and the others' disks stall. It returns last.
     slow_disks = (
         _fault("slow-disk", "200ms", delay="50ms"),
-        _fault("slow-disk", "500ms", delay="300ms", targets=OTHERS),
+        _fault("slow-disk", "500ms", delay="2s", targets=OTHERS),
     )
     power_cuts = (_fault("lose-unsynced", "0s"), _fault("lose-unsynced", "100ms", targets=OTHERS))
     yield StandardEpisode(POWER_FAILURE, power_cuts, slow_disks)
     # No node can repair another's log, and each reads its own again before a snapshot replaces it.
-    all_slow = _fault("slow-disk", "500ms", delay="200ms", targets=all_nodes)
+    all_slow = _fault("slow-disk", "700ms", delay="300ms", targets=all_nodes)
     crashes = (_fault("torn-write", "100ms", targets=all_nodes), _fault("kill", "100ms"))
     yield StandardEpisode("torn-write-all", crashes, (all_slow,))
     # No node has more than what it has handed to the operating system.
@@ -119,6 +124,9 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     def single(name: str, fault: ComponentSpec, min_replicas: int = 1) -> StandardEpisode:
         return StandardEpisode(name, (fault,), min_replicas=min_replicas)
 
+    # The others have compacted what it lacks, and it is part of the first majority to return.
+    long_partition = _fault("partition", "6s", **first)
+    yield StandardEpisode("far-behind", (long_partition, *_KILL_OTHERS), min_replicas=2)
     # A leader that keeps a follower may take that for a quorum.
     minority: Any = f"{prefix}minority"
     if [name.word for name in targets[:2]] == ["leader", "follower"]:

@@ -61,6 +61,7 @@ def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> No
         "isolate-briefly",
         "torn-write-all",
         "stale-candidate",
+        "far-behind",
         "rolling-restart",
         "partial-partition",
     }
@@ -138,6 +139,7 @@ def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
         "torn-write",
         "torn-write-all",
         "stale-candidate",
+        "far-behind",
         "crash-all",
         "power-failure",
     }
