@@ -341,6 +341,10 @@ def add_former_outcomes(system_options: Mapping[str, Any]) -> Any:
 def _declare_former_outcomes(node: PlanNode) -> None:
     """Declare in each client below `node` what format 1 assumed about its responses."""
     for key, child in node.children():
+        if key == "services":  # One of them may be named `client`.
+            for _, service in child.children():
+                _declare_former_outcomes(service)
+            continue
         if key != "client" or not isinstance(child.value, dict):
             _declare_former_outcomes(child)
             continue

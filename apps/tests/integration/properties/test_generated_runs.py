@@ -129,6 +129,7 @@ def deploy_redis(scenario: Scenario, directory: Path) -> Deployment:
         "return cjson.decode(ARGV[1])[tonumber(ARGV[2])] or redis.error_reply('ERR sold out')"
     )
     operation = {"redis": ["EVAL", place, 0, json.dumps(replies), "{item=unique}"], **CONDITIONS}
+    operation["fail_if"] = [CONDITIONS["fail_if"], {"contains": "sold out"}]
     result = {
         "contains_each": "ids",
         "empty": "ids",

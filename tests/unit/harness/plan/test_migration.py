@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.builders.programs import client_options
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.plan.migration import dump_saved_plan
+from weaklink.harness.plan.migration import add_former_outcomes, dump_saved_plan
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
@@ -102,6 +102,11 @@ def test_old_failure_is_retried_if_the_plan_still_demands_as_much(
     failed = read_old_plan(tmp_path, f"workload: {saved}")
     base = read_plan(write_plan(tmp_path, f"workload: {current}", comment=""))
     assert is_covered_by(failed, [base]) == is_retried
+
+
+def test_service_named_client_is_no_client() -> None:
+    options = {"services": {"client": {"redis": {}}}}
+    assert add_former_outcomes(options) == options
 
 
 @pytest.mark.parametrize(
