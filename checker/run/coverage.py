@@ -37,6 +37,7 @@ from weaklink.nemesis.recorded.intervals import (
     find_quorum_losses,
     nemesis_events,
 )
+from weaklink.nemesis.runtime.target_resolution import NO_ROLE_HOLDER
 
 # Fewer requests may all miss a working system by chance.
 _SEVERAL_ATTEMPTS = 5
@@ -52,6 +53,10 @@ _OUTAGE_REMEDY = (
 _FAILOVER_REMEDY = (
     f"If the system has no failover, set {_NO_FAILOVER} in the plan. To make a long outage a "
     "failure, set `max_outage` in `limits`."
+)
+_ROLE_REMEDY = (
+    "If the plan has a `role`, compare its `name` and `names` with what the nodes answer. Without "
+    "that key, the episodes visit each node."
 )
 
 
@@ -287,13 +292,15 @@ def _find_skipped_faults(
     for episode in episodes:
         for package in episode.outcome.skipped_faults if episode.outcome else ():
             by_package.setdefault(package, []).append(episode)
-    events = group_by(nemesis_events(history), lambda event: event.package)
+    events = group_by(nemesis_events(history), lambda event: event.package or event.kind)
     for package, affected in by_package.items():
         skips = [event for event in events.get(package, ()) if event.state == "skipped"]
         name = skips[0].name if skips else package
         reason = f" ({skips[0].reason})" if skips and skips[0].reason else ""
+        lacks_role = any(skip.reason.startswith(NO_ROLE_HOLDER) for skip in skips)
         yield FindingCode.FAULT_NOT_APPLIED.finding(
             f"{name} was not applied in {_name_episodes(affected)}{reason}",
+            remedy=_ROLE_REMEDY if lacks_role else "",
             fault=skips[0].kind if skips else None,
             episodes=[episode.header.number for episode in affected],
         )

@@ -283,8 +283,8 @@ class RecoveryVerdict:
         if recovery_ns <= self._limit + self._report.lease:
             return None
         message = (
-            f"recovered {format_duration(round(recovery_ns, -8))} after the episode {label}, over "
-            f"the limit of {format_duration(self._limit)}"
+            f"recovered {format_duration(round(recovery_ns, -8))} after the episode {label}, "
+            f"{self._describe_excess()}"
         )
         return self._report_late_recovery(message, healed_at, recovery_ns)
 
@@ -322,8 +322,12 @@ class RecoveryVerdict:
                 "this a failure, set `limits`"
             )
             return None
-        message = f"recovered after {duration}, over the limit of {limit} (late for {scope})"
+        message = f"recovered after {duration}, {self._describe_excess()} (late for {scope})"
         return self._report_late_recovery(message, self._faults_end, recovery_ns)
+
+    def _describe_excess(self) -> str:
+        limit = format_duration(self._limit)
+        return f"more than {limit}" if self._allow_late_recovery else f"over the limit of {limit}"
 
     def _report_late_recovery(
         self, message: str, healed_at: Nanos, recovery_ns: Nanos

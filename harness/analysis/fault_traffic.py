@@ -46,7 +46,10 @@ def find_main_periods(
                 for fault in own
                 if fault.package == own[-1].package or fault.type.node_effect.takes_node_out
             )
-            periods.append((start, min(own[-1].effect_end, episode.end)))
+            # Nodes that stopped earlier return later.
+            stops = (fault for fault in own if fault.type.node_effect.takes_node_out)
+            end = max(fault.effect_end for fault in (own[-1], *stops))
+            periods.append((start, min(end, episode.end)))
     return periods
 
 

@@ -59,7 +59,9 @@ def tabulate_episodes(plan: Plan, history: History, faults: Sequence[FaultInterv
     traffic = FaultTraffic(history)
     visits_by_name: dict[str, list[RecordedEpisode]] = {}
     for episode in find_episodes(history):
-        visits_by_name.setdefault(episode.header.name, []).append(episode)
+        visits = visits_by_name.setdefault(episode.header.name, [])
+        if not (episode.outcome and episode.outcome.skipped_faults):
+            visits.append(episode)
 
     rows = []
     for name, visits in visits_by_name.items():

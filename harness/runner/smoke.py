@@ -6,7 +6,8 @@ responses as events, so each belongs to the operation that completes next.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.package_codes import PACKAGE_CODES
+from weaklink.harness.client.read_ops import is_read
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -37,6 +39,7 @@ from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirecto
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
+from weaklink.harness.history.values import value_key
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import PinnedClients, Plan
@@ -275,9 +278,14 @@ def _find_performed_operations(events: Sequence[Op]) -> dict[str, SmokeStep]:
     """Return one step for each operation that completed, by name."""
     operations: dict[str, SmokeStep] = {}
     ranks: dict[str, _CompletionRank] = {}
+    update_counts = Counter[Hashable]()
     for op, trace in attach_traces(events):
         if not op.is_client:
             continue
+        key = value_key(op.key)
+        if is_read(op) and update_counts[key] > 1:
+            trace = (f"* after {update_counts[key]} updates, which are not all shown", *trace)
+        update_counts[key] += not is_read(op)
         rank = _rank_completion(op)
         earlier = operations.get(op.f)
         if earlier and earlier.detail.startswith("not-sent"):  # It waited for the login.

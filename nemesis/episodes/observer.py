@@ -14,6 +14,7 @@ from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
 from weaklink.nemesis.actions import FaultReport
+from weaklink.nemesis.recorded.intervals import parse_role_report
 
 RECENT_UPDATES = 100  # A key that is not among this many updates is no longer in use.
 
@@ -28,12 +29,14 @@ class ServiceObserver:
         has_served: Whether an update has been sent and served since the last `watch`.
         has_requests: Whether any request has been sent since then.
         fault_reports: The latest report of each package.
+        reported_roles: The roles that any node has had.
     """
 
     def __init__(self, report: ServiceReport) -> None:
         self.has_served = False
         self.has_requests = False
         self.fault_reports: dict[str, FaultReport] = {}
+        self.reported_roles: set[str] = set()
         self._report = report
         self._ignored_nodes: Collection[NodeId] = ()
         self._pending: dict[ProcessId, Op] = {}
@@ -59,7 +62,10 @@ class ServiceObserver:
         """Process the next event of the history."""
         if event.process == NEMESIS and is_fault_report(event):
             self.fault_reports[find_package_name(event)] = convert(event.value, FaultReport)
-        elif not event.is_client or is_local(event):
+        elif not event.is_client:
+            if role := parse_role_report(event):
+                self.reported_roles.add(role[0])
+        elif is_local(event):
             return
         elif event.type == INVOKE:
             self.has_requests = True

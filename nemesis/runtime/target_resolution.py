@@ -21,6 +21,7 @@ NodeFilter = Callable[[NodeId], bool]
 PRIMARY_ROLES = ("leader", "head")
 
 # The names that can use any node that is left come last. All other kinds have the rank 1.
+NO_ROLE_HOLDER = "no node has the role"
 _RESOLUTION_RANK = {NameKind.NODE: 0, NameKind.PRIMARIES: 2, NameKind.COUNT: 3, NameKind.OTHERS: 4}
 
 
@@ -162,7 +163,7 @@ def explain_no_match(names: Sequence[TargetName]) -> str:
     """Return why `names` currently select no node."""
     match names:
         case [TargetName(NameKind.ROLE, role)]:
-            return f"no node has the role {role}"
+            return f"{NO_ROLE_HOLDER} {role}"
         case [TargetName(NameKind.REFERENCE, label)]:
             return f"the fault {label} affected no node"
         case [TargetName(NameKind.PRIMARIES)]:

@@ -760,7 +760,8 @@ class ProgramSystem(ExternalSystem):
         async with NodeHttpConnection(node, 1.0, self._fill_in_headers()) as http:
             response = await http.request(**request)
         response.raise_for_status()
-        return response.json() if response.content.strip()[:1] in (b"{", b"[") else response.text
+        body, _ = parse_body(response.text, response.headers.get("content-type", ""))
+        return "" if body is None else body
 
 
 def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:

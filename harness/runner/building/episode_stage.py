@@ -34,6 +34,7 @@ from weaklink.nemesis.recorded.episodes import (
     EpisodeStart,
     ReplicaOutcome,
 )
+from weaklink.nemesis.targets import NameKind, list_names
 from weaklink.workloads.service_check import ServiceCheck
 from weaklink.workloads.watcher import WorkloadWatcher
 
@@ -135,6 +136,14 @@ class EpisodeStage:
             is_settled = outcome.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
             if outcome.recovery_time is None or not is_settled:
                 return  # Later faults could repair the damage.
+            if outcome.skipped_faults and self._lacks_role(visit):
+                return  # The run cannot pass, and each later visit would wait for the role too.
+
+    def _lacks_role(self, visit: EpisodeVisit) -> bool:
+        """Return whether a visit that the plan demands is to a role that no node has ever had."""
+        roles = {name.word for name in list_names([visit.target], NameKind.ROLE)}
+        demands_all = self._built.plan.thresholds.all_faults_applied
+        return bool(demands_all and roles - self._observer.reported_roles)
 
     def _run_visit(self, visit: EpisodeVisit) -> Script[EpisodeEnd]:
         result = VisitResult()

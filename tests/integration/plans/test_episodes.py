@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.fakes.scripted_store import StoreRequest, run_script
+from tests.support.fakes.scripted_store import ScriptedStore, StoreRequest, run_script
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
@@ -14,6 +14,7 @@ from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.contracts.system import plugin
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.coverage_table import tabulate_episodes
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.episode_stage import MAX_PENDING_READS
 from weaklink.harness.runner.run import run_plan
@@ -168,6 +169,17 @@ def test_run_ends_after_the_episode_from_which_a_node_does_not_recover() -> None
     result, history = run_crash(load_for(float("inf")), PAUSE)
     assert result.results["availability"].has_code("node-stopped-serving")
     assert [episode.outcome.recovery_time for episode in find_episodes(history)] == [None]
+
+
+def test_run_ends_at_a_role_that_no_node_has_ever_had(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ScriptedStore, "roles", frozenset({"leader"}), raising=False)
+    faults = [CRASH | {"targets": "leader"}, PAUSE]
+    result, history = run_script(lambda request: None, nemesis=faults, time_limit="1ms", rate=5)
+    assert result.exit_code == EXIT_UNKNOWN
+    assert "`role`" in result.remedy
+    assert len(find_episodes(history)) == 1
+    (row,) = tabulate_episodes(make_plan(*faults), history, find_fault_intervals(history)).rows
+    assert (row.count, row.nodes) == (0, ())
 
 
 def test_slow_recovery_from_any_episode_fails_only_against_a_declared_limit() -> None:

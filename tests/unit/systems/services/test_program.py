@@ -450,22 +450,31 @@ def test_subprocess_client_restarts_after_two_consecutive_timeouts() -> None:
     ],
 )
 def test_role_is_derived_from_reported_role_or_leader(names: Any, reported: str, role: str) -> None:
+    body = json.dumps({"who": reported, "term": 3})
+    assert query_role(body, name="who", epoch="term", names=names) == Role(role, 3)
+
+
+@pytest.mark.parametrize("body", ["n1", "n1\n", '"n1"', '"n1"\n'])
+def test_whole_response_names_the_leader_as_text_or_json(body: str) -> None:
+    assert query_role(body, names={"{node}": "leader"}).name == "leader"
+
+
+def query_role(body: str, **keys: Any) -> Any:
     async def main() -> Any:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.readuntil(b"\r\n\r\n")
-            writer.write(http_response(200, json.dumps({"who": reported, "term": 3})))
+            writer.write(http_response(200, body))
             writer.close()
 
         async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
             address = NodeAddress("n1", "127.0.0.1", {"client": server.sockets[0].getsockname()[1]})
-            role_query = {"get": "/", "name": "who", "epoch": "term", "names": names}
             program = make_program(
-                1, command=["x", "{client}"], client=READ_CLIENT, role=role_query
+                1, command=["x", "{client}"], client=READ_CLIENT, role={"get": "/", **keys}
             )
             program.launch(address, {"n1": address}, "")
             return await program.role(address)
 
-    assert asyncio.run(main()) == Role(role, 3)
+    return asyncio.run(main())
 
 
 def test_every_option_is_documented_in_reference() -> None:
