@@ -156,6 +156,10 @@ class BoundedStalenessChecker(StagedChecker):
             The results. The last has staleness statistics in `data`, and an anomaly for each of the
                 first few invalid keys.
         """
+        if self._bounds.time and not history.is_timed:
+            message = "the history has no times, so a bound in time cannot be checked"
+            yield CheckResult.unknown(FindingCode.MISSING_FIELD.finding(message, field="time"))
+            return
         read_slack = FOREVER if self._bounds.time is None else self._bounds.time
         try:
             encoded = encode_history(history, KvModel(), "key")

@@ -46,14 +46,14 @@ from weaklink.harness.history.formats.json_loader import (
     iter_json_rows,
     load_json,
 )
+from weaklink.harness.history.formats.recorded_values import (
+    require_key_in_invocation,
+    require_recorded_values,
+)
 from weaklink.harness.history.formats.tabular.csv_reader import blank_title_lines, is_csv, read_csv
 from weaklink.harness.history.formats.tabular.record_reader import has_jepsen_fields, read_records
 from weaklink.harness.history.formats.text_encoding import to_utf8
-from weaklink.harness.history.formats.unused_fields import (
-    UnusedFields,
-    require_recorded_values,
-    select_unused_fields,
-)
+from weaklink.harness.history.formats.unused_fields import UnusedFields, select_unused_fields
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import (
     History,
@@ -198,7 +198,10 @@ def _load_entries(
         fields.reject_possible_values()
         fields.reject_possible_context()
         history.unused_fields = fields.list_names()
-    require_recorded_values(history, read_rows(), source)
+    value_name = b":value " if format == "edn" else b'"value"'
+    if data.count(value_name) < len(history):  # Otherwise no entry omits it.
+        require_recorded_values(history, read_rows, source)
+    require_key_in_invocation(history, source)
     return history
 
 

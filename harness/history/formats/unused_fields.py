@@ -24,15 +24,14 @@ from weaklink.harness.history.formats.missing_fields import (
     ONLY_COMPLETIONS_NOTE,
     is_txn,
 )
-from weaklink.harness.history.formats.tabular.op_kinds import READ_OPS
+from weaklink.harness.history.formats.tabular.op_kinds import LOCK_OPS, READ_OPS
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import NEMESIS, OK
+from weaklink.harness.history.op import NEMESIS
 from weaklink.harness.history.values import values_equal
 
 # Jepsen adds these to operations. None of its checkers reads them.
 _JEPSEN_DIAGNOSTICS = frozenset({"exception", "debug", "poll-ms"})
-_LOCK_OPS = frozenset({"acquire", "release"})
-_RESULTLESS_OPS = _LOCK_OPS | {"write", "put", "cas", "delete", "enqueue", "push"}
+_RESULTLESS_OPS = LOCK_OPS | {"write", "put", "cas", "delete", "enqueue", "push"}
 _TIME_LIKE = re.compile(r"\d")  # A time has digits, however it is spelled.
 
 
@@ -202,7 +201,7 @@ def _has_result(call: Call) -> bool:
 def _could_be_value(cells: Sequence[_Cell]) -> bool:
     """Return whether updates send the field. A lock's only value is its owner, which varies."""
     updates = [cell for cell in cells if cell.call.invoke.f not in READ_OPS]
-    is_lock = all(cell.call.invoke.f in _LOCK_OPS for cell in updates)
+    is_lock = all(cell.call.invoke.f in LOCK_OPS for cell in updates)
     return _count_distinct(cell.sent for cell in updates) > (1 if is_lock else 0)
 
 
@@ -252,35 +251,3 @@ def _is_ascending(cells: Sequence[_Cell]) -> bool:
     """Return whether the numbers in an `index` field agree with the order of the invocations."""
     numbers = [int(cell.sent) for cell in cells if str(cell.sent).isdecimal()]
     return all(first <= second for first, second in pairwise(numbers))
-
-
-def require_recorded_values(
-    history: History, rows: Iterable[tuple[int, Mapping[str, Any]]], source: str
-) -> None:
-    """Raise HistoryError if no operation, or no successful read, has the field `value`.
-
-    A recorder may omit a null. But if it omits every value, nothing shows that it records values.
-    `rows` are the line number and the fields of each entry. They are read only if that may be so.
-    """
-    if history.columns is not None and READ_OPS.isdisjoint(history.columns.f_names):
-        if history.columns.has_values():
-            return
-    successes = (op for op in history if op.type == OK and op.is_client and op.f not in _LOCK_OPS)
-    reads = (op for op in history if op.type == OK and op.is_client and op.f in READ_OPS)
-    if first := next(reads, None):
-        if first.value is not None or any(op.value is not None for op in reads):
-            return
-        rows = (row for row in rows if row[1].get("type") == OK)
-        rows = (row for row in rows if row[1].get("f") in READ_OPS)
-        subject = f"completion of {first.f!r}"
-    else:
-        first = next(successes, None)
-        if first is None or any(op.value is not None for op in history if op.is_client):
-            return
-        rows = (row for row in rows if not isinstance(row[1].get("process"), str))
-        subject = "operation"
-    if not any("value" in fields for _, fields in rows):
-        raise HistoryError.from_location(
-            SourceLocation(source, history.line_number(first.index)),
-            f"no {subject} has the field 'value' (write null for no value)",
-        )

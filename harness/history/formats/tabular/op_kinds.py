@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 READ_OPS = frozenset({"read", "get", "dequeue", "receive", "pop", "extract-min", "generate"})
-VALUELESS_OPS = READ_OPS | {"acquire", "release", "delete"}
+LOCK_OPS = frozenset({"acquire", "release"})
+VALUELESS_OPS = READ_OPS | LOCK_OPS | {"delete"}
 STORING_OPS = frozenset(
     {"write", "put", "cas", "add", "append", "enqueue", "push", "insert", "broadcast", "echo"}
 )

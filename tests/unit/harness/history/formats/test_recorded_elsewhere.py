@@ -244,3 +244,9 @@ def test_a_bound_on_staleness_needs_the_unit_of_the_times(columns: str, expected
     assert (
         check_text(table("write|1", "write|2", "read|1"), "bounded-staleness", *flags) == expected
     )
+
+
+def test_a_bound_on_staleness_needs_times() -> None:
+    text = edn("write | 1 | 1", "write | 2 | 2", "read | nil | 1")
+    assert check_text(text, "bounded-staleness", "--max-staleness", "500ms") == UNKNOWN
+    assert check_text(text, "bounded-staleness", "--max-staleness-versions", "0") == INVALID

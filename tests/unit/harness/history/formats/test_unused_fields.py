@@ -199,3 +199,23 @@ def test_a_field_that_only_some_checkers_read_is_asked_for_by_those(format: str)
     with pytest.raises(HistoryError, match="--columns position=zxid"):
         judge(records, format, "zookeeper", columns=columns)
     assert judge(records, format, "zookeeper", columns=f"{columns},position=zxid") == "invalid"
+
+
+@pytest.mark.parametrize("format", ["jsonl", "edn"])
+def test_an_omitted_result_is_null_only_if_every_null_is_omitted(format: str) -> None:
+    records = make_events(("read", None, {}), ("write", 1, {}), ("read", None, {}))
+    records[5]["value"] = 1
+    del records[1]["value"]
+    assert judge(records, format) == NO_VERDICT
+    del records[0]["value"], records[4]["value"]
+    assert judge(records, format) == "valid"
+
+
+@pytest.mark.parametrize("is_columnar", [False, True])
+@pytest.mark.parametrize("format", FORMATS)
+def test_keys_in_completions_alone_are_not_ignored(format: str, is_columnar: bool) -> None:
+    records = rename_field(TWO_KEYS, "k", "key")
+    for invocation in records[::2]:
+        del invocation["key"]
+    error = load_text(format_records(records, format), format, is_columnar=is_columnar)
+    assert "has no key" in str(error)
