@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import math
 import re
 import textwrap
 from collections.abc import Iterable, Mapping, Sequence
@@ -142,4 +142,4 @@ def format_flow(value: Any) -> str:
     is_plain = re.fullmatch(r"(-{0,2}[A-Za-z_]|\.?/)[\w./ -]*(?<! )", value, re.ASCII)
     if is_plain and yaml.safe_load(value) == value:
         return value
-    return json.dumps(value, ensure_ascii=not value.isprintable())
+    return yaml.safe_dump(value, default_style='"', allow_unicode=True, width=math.inf).rstrip()

@@ -150,6 +150,8 @@ def derive_name(file_stem: str) -> str:
     >>> [derive_name(stem) for stem in ("kv", "my plan (2)", "latest")]
     ['kv', 'my-plan-2', 'latest-plan']
     """
+    if re.search("[\udc80-\udcff]", file_stem):  # It is not UTF-8, so no result could hold it.
+        return file_stem
     name = "-".join(re.findall(_NAME_PATTERN, file_stem))[:MAX_NAME_LENGTH] or "plan"
     return f"{name}-plan" if name in RESERVED_NAMES else name
 

@@ -6,6 +6,7 @@ PyYAML's own parser words the errors better, and also accepts `{a:[b]}`.
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -23,6 +24,9 @@ from weaklink.harness.base.input_limits import (
     TOO_MANY_VALUES_MESSAGE,
 )
 from weaklink.harness.base.options import OptionCode
+
+# Text that was copied from a web page may have one in its indentation, or after a key or a dash.
+_STRUCTURAL_NO_BREAK_SPACE = re.compile(rb"(?m)^[ -]*+(?:[\w-]++:)?\xc2\xa0")
 
 
 class _LimitError(yaml.YAMLError):
@@ -94,6 +98,9 @@ def compose_file(path: Path, derived_text: str = "") -> yaml.Node | None:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark else 0
         problem = _describe_syntax_error(error)
+        if space := _STRUCTURAL_NO_BREAK_SPACE.search(data):
+            space_line = data.count(b"\n", 0, space.start()) + 1
+            problem += f". Line {space_line} has a no-break space, where YAML needs an ordinary one"
     except _LimitError as error:
         line = error.line
         problem = str(error)

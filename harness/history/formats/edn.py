@@ -6,6 +6,7 @@ faster one for the common subset. Both convert forms to values with edn_values.p
 
 from __future__ import annotations
 
+import json
 import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
@@ -283,6 +284,7 @@ def _format_error(error: Any) -> str:
     return _format_keyword(error) if isinstance(error, str) else format_edn(error)
 
 
+_encode_json = json.JSONEncoder(ensure_ascii=False).encode
 _VALID_KEYWORD = re.compile(r"[A-Za-z*!_?<>=][\w*!?<>=.+-]*")
 
 
@@ -302,8 +304,7 @@ def format_edn(value: Any) -> str:
     if value is None:
         return "nil"
     if isinstance(value, str):
-        text = value.replace("\\", "\\\\").replace('"', '\\"')
-        return '"' + text.replace("\n", "\\n").replace("\t", "\\t").replace("\r", "\\r") + '"'
+        return _encode_json(value)  # Clojure reads all of JSON's escapes.
     value = thaw(value)
     if isinstance(value, bool):
         return "true" if value else "false"

@@ -65,6 +65,7 @@ def test_tabs_may_separate_words(tmp_path: Path) -> None:
         (b"a: 1\nb: caf\xe9\nc: 2\n", ":2: not UTF-8 or UTF-16 text"),
         (b"a: 1\n\nb: \x1b[0m\n", ":3: not UTF-8 or UTF-16 text: .* characters are not allowed"),
         (b"a:\n\tb: 1\n", ":2: not YAML: found a tab"),
+        (b"a: 1\nb:\xc2\xa0x\nc: 2\n", "Line 2 has a no-break space"),
     ],
 )
 @pytest.mark.usefixtures("either_parser")

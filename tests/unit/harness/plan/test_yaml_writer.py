@@ -8,6 +8,7 @@ from random import Random
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
+from tests.support.texts import generate_text
 from weaklink.harness.plan.migration import FORMAT_VERSION, dump_saved_plan, read_plan_format
 from weaklink.harness.plan.parser import PlanDraft, read_plan
 from weaklink.harness.plan.schema import dump_plan
@@ -17,21 +18,6 @@ from weaklink.harness.search.accepted_file import (
     load_accepted,
     save_accepted,
 )
-
-PIECES = [
-    *" \n\r\t\0\x1b\x7f\x85\xa0\xad\u200b\u2028\u2029\u202e\ufeff\ufffe\uffff\U0001f600é",
-    *"#:,-?!%@`&*|>[]{}'\"\\$=~",
-    *("${A}", "$${A}", "${A:-b}", "${", "<<", ": ", " #", "\r\n", "\n\n", "\n---\n", "\n...\n"),
-    *("no", "null", "1e3", "1.10", "010", "1:30", "0x1f", ".inf", "2024-02-29", "a word " * 20),
-    "\n# Results format: 1\n",
-]
-
-
-def generate_text(rng: Random) -> str:
-    pieces = rng.choices(PIECES, k=rng.choice([1, 1, 2, 3, 8]))
-    if rng.random() < 0.2:
-        pieces.append(chr(rng.choice([rng.randrange(0xD800), rng.randrange(0xE000, 0x110000)])))
-    return "".join(pieces)
 
 
 def test_saved_plan_is_read_back(seeds: Seeds, tmp_path: Path) -> None:
