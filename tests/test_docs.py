@@ -39,7 +39,7 @@ FAST_COMMANDS = r"weaklink (check|run majority)"
 # Commands whose output depends on the machine.
 MACHINE_DEPENDENT_OUTPUT = r"live|examples/|shell|doctor|chaos|jetstream"
 SETUP_COMMANDS = {  # Command pattern -> command to run first.
-    r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
+    r"latest|weaklink (github|export)": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
     r"< commands": "echo nodes > commands",
     r"report craq-kill-tail": "weaklink run craq-kill-tail",
