@@ -198,9 +198,9 @@ def _load_entries(
         fields.reject_possible_values()
         fields.reject_possible_context()
         history.unused_fields = fields.list_names()
-    value_name = b":value " if format == "edn" else b'"value"'
+    value_name, null = (b":value ", b"nil") if format == "edn" else (b'"value"', b"null")
     if data.count(value_name) < len(history):  # Otherwise no entry omits it.
-        require_recorded_values(history, read_rows, source)
+        require_recorded_values(history, read_rows, source, may_have_nulls=null in data)
     require_key_in_invocation(history, source)
     return history
 

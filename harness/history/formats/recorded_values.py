@@ -17,17 +17,24 @@ _NULL_HINT = "(write null for no value)"
 
 
 def require_recorded_values(
-    history: History, read_rows: Callable[[], Iterable[EventRow]], source: str
+    history: History,
+    read_rows: Callable[[], Iterable[EventRow]],
+    source: str,
+    *,
+    may_have_nulls: bool,
 ) -> None:
     """Raise HistoryError if a missing `value` may not mean null.
 
     A recorder may omit every null. But then it has none elsewhere, and records some result of a
-    read. `read_rows` parses the file `source` again, which is needed only if values are null.
+    read. `read_rows` parses the file `source` again, which is slow. That is rarely needed unless
+    the file `may_have_nulls`.
     """
     columns = history.columns
-    has_queries = columns is None or not _QUERY_OPS.isdisjoint(columns.f_names)
-    if has_queries and any(op.f in _QUERY_OPS and op.value is None for op in _iter_ok(history)):
-        _require_results(read_rows(), source)
+    if columns is None or not _QUERY_OPS.isdisjoint(columns.f_names):
+        are_null = (op.value is None for op in _iter_ok(history) if op.f in _QUERY_OPS)
+        is_suspect = any(are_null) if may_have_nulls else all(are_null)
+        if is_suspect:
+            _require_results(read_rows(), source)
     if columns is not None and columns.has_values():
         return
     first = next((op for op in _iter_ok(history) if op.f not in LOCK_OPS), None)
@@ -69,7 +76,9 @@ def require_key_in_invocation(history: History, source: str) -> None:
 
 
 def _iter_ok(history: History) -> Iterator[Op]:
-    return (op for op in history if op.type == OK and op.is_client)
+    """Yield the successes. Indexing spares a large history from decoding all its ops at once."""
+    ops = (history.ops[i] for i in range(len(history)))
+    return (op for op in ops if op.type == OK and op.is_client)
 
 
 def _select_clients(rows: Iterable[EventRow]) -> Iterator[EventRow]:
