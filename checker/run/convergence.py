@@ -144,14 +144,19 @@ def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
 
 
 def _may_be_compacted(first: Sequence[Any], second: Sequence[Any]) -> bool:
-    """Return whether two logs without indexes may be parts of one that start at different places.
+    """Return whether two logs without indexes may be parts of the same log.
 
-    They may if the end of one is the start of the other, or if they have nothing in common.
+    They may if the end of one is the start of the other, if they have nothing in common, or if one
+    only omits entries of the other, as after it has dropped overwritten values.
     """
     if _has_indexes(first) and _has_indexes(second):
         return False
     keys = list(map(value_key, first)), list(map(value_key, second))
     if set(keys[0]).isdisjoint(keys[1]):
+        return True
+    shorter, longer = sorted(keys, key=len)
+    remaining = iter(longer)
+    if all(key in remaining for key in shorter):
         return True
     return any(
         all(map(eq, islice(earlier, start, None), later))

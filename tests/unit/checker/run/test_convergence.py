@@ -147,6 +147,8 @@ def number_entries(first_index: int, values: str) -> list[Any]:
         (list("abc"), list("xbc"), Verdict.INVALID),
         (list("abc"), list("ab"), Verdict.VALID),
         (list("abc"), list("bcd"), Verdict.VALID),
+        (list("abcd"), list("bd"), Verdict.VALID),
+        (list("abcd"), list("cb"), Verdict.INVALID),
         (list("ab"), list("cd"), Verdict.VALID),
         (number_entries(1, "abc"), number_entries(2, "bc"), Verdict.VALID),
         (number_entries(1, "ab"), number_entries(2, "x"), Verdict.INVALID),

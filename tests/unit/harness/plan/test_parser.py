@@ -340,19 +340,16 @@ def test_dump_preserves_unusual_values(tmp_path: Path) -> None:
 def test_dump_keeps_variables_only_where_they_may_be_secrets(
     tmp_path: Path,
 ) -> None:
-    rest = "workload: {name: kv, keys: '${N}'}\nrate: ${N}\nnodes: 7\nsecrets: N\n"
-    custom = read_plan_text(
-        tmp_path,
-        "system:\n  name: a:B\n  pin: ${N}\n  text: '${N}'\n  x: [7, '${N}']\n" + rest,
-        N="7",
-    )
-    saved = dump_plan(custom)
-    assert "  pin: ${N}\n  text: '${N}'\n  x:\n  - 7\n  - '${N}'\n" in saved
-    reloaded = read_plan_text(tmp_path, saved, N="8")
-    assert reloaded.system.options == {"pin": 8, "text": "8", "x": [7, "8"]}
+    rest = "workload: {name: kv, keys: '${N}'}\nrate: ${N}\nnodes: 7\n"
+    variables = {"N": "7", "S": "hunter2"}
+    system = "system:\n  name: a:B\n  pin: ${S}\n  text: '${S}'\n  x: [7, '${S}']\nsecrets: S\n"
+    saved = dump_plan(read_plan_text(tmp_path, system + rest, **variables))
+    assert "hunter2" not in saved and "${N}" not in saved
+    reloaded = read_plan_text(tmp_path, saved, N="8", S="hunter3")
+    assert reloaded.system.options == {"pin": "hunter3", "text": "hunter3", "x": [7, "hunter3"]}
     assert (reloaded.workload.options, reloaded.rate, reloaded.nodes) == ({"keys": "7"}, 7.0, 7)
-    program = read_plan_text(tmp_path, "system: {command: [x, '--pin=${N}']}\n" + rest, N="7")
-    assert "- '--pin=${N}'" in dump_plan(program)
+    system = "system: {command: [x, '--pin=${S}']}\nsecrets: S\n"
+    assert "- '--pin=${S}'" in dump_plan(read_plan_text(tmp_path, system + rest, **variables))
     bundled = read_plan_text(tmp_path, "system: {name: toy, timeout: '${N}'}\n" + rest, N="7")
     assert "${" not in dump_plan(bundled)
 

@@ -129,17 +129,17 @@ def test_rejected_request_changes_no_value_but_is_recorded() -> None:
     assert (store.versions_for("k").version, store.last_requests["c1"].id) == (0, 7)
 
 
-def test_digest_is_independent_of_key_order() -> None:
+def test_state_is_independent_of_key_order() -> None:
     a = VersionedStore()
     b = VersionedStore()
     a.extend([make_entry(1, key="x", version=1), make_entry(2, key="y", version=1)])
     b.extend([make_entry(1, key="y", version=1), make_entry(2, key="x", version=1)])
     a.commit(2)
     b.commit(2)
-    assert a.dump().digest != b.dump().digest  # the values differ
+    assert a.dump_state() != b.dump_state()  # the values differ
     b.versions_for("x").value = "1.1"
     b.versions_for("y").value = "1.2"
-    assert a.dump().digest == b.dump().digest
+    assert a.dump_state() == b.dump_state()
 
 
 @given(st.lists(st.integers(1, 4), max_size=8), st.integers(0, 8), st.lists(st.integers(5, 6)))
