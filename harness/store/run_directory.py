@@ -414,7 +414,7 @@ def safe_read_bytes(path: Path) -> bytes:
                     f"{path}: too large: the limit is {max_bytes >> 20:,} MB",
                     code=ErrorCode.RESULTS_UNREADABLE,
                 )
-            return file.read(size)
+            return file.read(size + 1)  # A read of no bytes would hide an I/O error.
     except OSError as error:
         raise UserError(
             f"{path}: {error.strerror or error}", code=ErrorCode.RESULTS_UNREADABLE

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.service_check import (
     MIN_RECOVERY_TIME,
     SERVICE_TIMEOUT,
@@ -90,6 +91,10 @@ class EpisodePacer:
         self._runner = ScriptRunner()
         self._warm_up = FIRST_WARM_UP
         self._service_timeout = max(SERVICE_TIMEOUT, plan.recovery_time or 0)
+        self._restart_timeout = max(START_TIMEOUT, self._service_timeout)
+        if isinstance(system, ExternalSystem):  # The majority may need a replica that is behind.
+            self._restart_timeout += system.capabilities.max_replica_stall
+        self._longest_failover: Nanos = 0
         self._has_missed_failover = False  # The run can then no longer pass, so it waits less.
         self._awaits_all_keys = True
         self._active: list[_ActiveFault] = []
@@ -189,9 +194,14 @@ class EpisodePacer:
         if self._nodes_out.issuperset(self._system.nodes):
             return
         is_expected = self._expects_failover()
-        if self._has_missed_failover or not is_expected:
+        if not is_expected:
             timeout = MIN_RECOVERY_TIME
+        elif self._has_missed_failover:
+            timeout = min(timeout, max(MIN_RECOVERY_TIME, 2 * self._longest_failover))
+        start = self._runner.now
         has_served = yield from self._await_service(timeout)
+        if has_served:
+            self._longest_failover = max(self._longest_failover, self._runner.now - start)
         if self._is_over() or result.failover is FailoverOutcome.UNSERVED:
             return
         if has_served:
@@ -249,7 +259,7 @@ class EpisodePacer:
             self._active.remove(fault)
             if fault.stops_nodes and self._active and self._expects_failover():
                 # Those that have returned must serve before the rest can repair their state.
-                yield from self._await_failover(result, max(START_TIMEOUT, self._service_timeout))
+                yield from self._await_failover(result, self._restart_timeout)
                 yield gen.sleep(BRIEF_SERVICE)
         result.healed_at = self._runner.now
 

@@ -140,7 +140,7 @@ def test_fault_may_target_roles_and_counts(cluster: Cluster) -> None:
         assert fault.evidence == {"paused": 2}
         with cluster.pause("all") as rest:
             assert rest.evidence == {"paused": len(cluster.nodes) - 2}
-            with pytest.raises(FaultError, match="no eligible node"):
+            with pytest.raises(FaultError, match="too few nodes are available"):
                 cluster.pause("one")
     with pytest.raises(FaultError, match="unknown name 'tail'"):
         cluster.kill("tail")
