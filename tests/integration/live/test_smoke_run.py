@@ -40,7 +40,10 @@ def test_smoke_run_shows_a_request_of_each_operation() -> None:
     result = run_smoke(make_smoke_plan(load_built_plan(plan)))
 
     assert result.exit_code == 0
-    assert {step.name: step.trace[0] for step in result.steps} == {
+    requests = {
+        step.name: [line for line in step.trace if line[:1] == ">"] for step in result.steps
+    }
+    assert {name: lines[0] for name, lines in requests.items()} == {
         "read": "> GET /1",
         "write": "> PUT /1",
     }
