@@ -322,6 +322,8 @@ def _summarize_result(call: Call, result: Any) -> Any:
         case "poll", [["poll", {**logs}]] if all(_is_list(log, 0) for log in logs.values()):
             polled: list[Any] = list(logs.values())
             return pluralize(sum(map(len, polled)), "message")
+        case (("create" | "getData" | "getChildren"), [data, {**stat}]) if not stat:
+            return data
     names = set(result) if isinstance(result, Mapping) else set()
     if f == "multi" or "czxid" in names:
         return "found it" if f == "exists" else UNSET

@@ -34,7 +34,7 @@ _COPIED_PACKAGES = (
     "harness/contracts",
     "harness/drivers/live",
     "harness/history",
-    "harness/injection",
+    "nemesis",
 )
 _COPIED_MODULES = ("apps/sweep/sqlite_files.py",)
 _EMPTY_TAR = bytes(10240)

@@ -34,6 +34,8 @@ def test_requests_follow_their_roles_to_a_new_leader(
         "route": {"writes": "leader", "reads": "follower"},
         "nemesis": [{"fault": "kill", "targets": "leader", "at": "2s", "duration": "3s"}],
         "time_limit": "6s",
+        # The first leader gets reads only if it restarts within the last second.
+        "thresholds": {"reads_per_node": 0},
     }
     result = weaklink.run(plan, results_dir=tmp_path)
     assert result.exit_code == 0, result.summary
