@@ -37,6 +37,7 @@ def find_false_notes(drawing: AnomalyDrawing, history: History) -> list[str]:
         r"set no other watch on (\S+) between (\w) and": facts.has_no_later_watch,
         r"had set no watch for this change of (\S+)\.": facts.has_no_watch,
         rf"when (\S+) changes.* at zxid {ZXID}\. (\w), ": facts.has_no_event,
+        r"(\w) is the earliest watch .* this change of (\S+) after": facts.has_no_cause,
         r"No client tried to (?:write configuration|put) (\d+)": facts.is_never_sent,
         r"No increment returned (\d+)": facts.is_never_produced,
         r"had tried to take item (\d+) when (\w) finished": facts.is_untaken,
@@ -164,6 +165,23 @@ class _HistoryFacts:
 
     def has_no_later_watch(self, path: str, watch: str) -> bool:
         return max(self._list_watch_zxids(path, self._drawing.events[-1])) == self._ops[watch].zxid
+
+    def has_no_cause(self, watch: str, path: str) -> bool:
+        event = self._drawing.events[-1]
+        kind = event.argument[0]
+        verbs = {"created": {"create"}, "changed": {"setData"}, "deleted": {"delete"}}
+        for call in self._history.calls:
+            f, argument = call.invoke.f, call.invoke.value
+            if call.is_failed or call.invoke.index > event.index or f in ("close", "sync"):
+                continue
+            if call.is_ok and call.last_op.position <= self._ops[watch].zxid:
+                continue
+            steps = [[f, argument] if isinstance(argument, str) else [f, *argument]]
+            for verb, own, *_ in argument if f == "multi" else steps:
+                changed = (own.rpartition("/")[0] or "/") if kind == "child" else own
+                if changed == path and verb in verbs.get(kind, {"create", "delete"}):
+                    return False
+        return True
 
     def has_no_watch(self, path: str) -> bool:
         return not self._list_watch_zxids(path, self._drawing.events[-1])

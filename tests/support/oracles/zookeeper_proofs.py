@@ -506,6 +506,8 @@ def _has_wrong_event(drawing: AnomalyDrawing) -> bool:
         return True
     if drawing.find_note(f"had set no watch for this change of {path}\\."):
         return not is_watch
+    if drawing.find_note(f"No request before the event can have made this change of {path} "):
+        return is_watch
     if (event.zxid or 0) > _find_session_end(drawing, event.session)[0]:
         return True
     changes = drawing.find_note(rf"^At zxid {ZXID}, {path} was (.*)\.$")
