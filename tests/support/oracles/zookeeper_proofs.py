@@ -489,6 +489,8 @@ def _has_wrong_event(drawing: AnomalyDrawing) -> bool:
     if len(others) > 1 or len(closes) > 1 or (closes and len(events) > 1):
         return False
     kind, path = event.argument
+    if drawing.find_note(f"No request before the event can have made this change of {path} "):
+        return any(_sets_watch(op, event.session, path) and op.index < event.index for op in others)
     is_watch = any(_sets_watch(op, event.session, path) and is_below(op, event) for op in others)
     if len(events) == 2:
         is_repeated = events[0].argument[1] == path and events[0].session == event.session
@@ -506,8 +508,6 @@ def _has_wrong_event(drawing: AnomalyDrawing) -> bool:
         return True
     if drawing.find_note(f"had set no watch for this change of {path}\\."):
         return not is_watch
-    if drawing.find_note(f"No request before the event can have made this change of {path} "):
-        return is_watch
     if (event.zxid or 0) > _find_session_end(drawing, event.session)[0]:
         return True
     changes = drawing.find_note(rf"^At zxid {ZXID}, {path} was (.*)\.$")
