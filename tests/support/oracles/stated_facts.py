@@ -172,7 +172,8 @@ class _HistoryFacts:
         verbs = {"created": {"create"}, "changed": {"setData"}, "deleted": {"delete"}}
         for call in self._history.calls:
             f, argument = call.invoke.f, call.invoke.value
-            if call.is_failed or call.invoke.index > event.index or f in ("close", "sync"):
+            is_update = f in ("create", "setData", "delete", "multi")
+            if not is_update or call.is_failed or call.invoke.index > event.index:
                 continue
             if call.is_ok and call.last_op.position <= self._ops[watch].zxid:
                 continue
