@@ -360,7 +360,7 @@ def test_exponential_alias_expansion_is_rejected(tmp_path: Path) -> None:
     lines += [f"{k}: &{k} [{', '.join([f'*{j}'] * 8)}]" for j, k in pairwise("abcdefgh")]
     path = tmp_path / "x.yaml"
     path.write_text("\n".join(lines))
-    with pytest.raises(PlanError, match="the plan has more than 100,000 values"):
+    with pytest.raises(PlanError, match="has more than 100,000 values"):
         load_plan(path)
 
 
