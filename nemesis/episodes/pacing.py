@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -151,8 +151,7 @@ class EpisodePacer:
         if nodes_out and index != visit.entries[-1] and part.duration < BRIEF_SERVICE:
             # More than a few updates would bury the state that the next fault is meant to find.
             serving = set(self._system.nodes) - self._nodes_out
-            self._reserve_clients(dict.fromkeys(serving, _ALL_BUT_ONE))
-            yield from self._await_failover(result, self._service_timeout)
+            yield from self._await_failover(result, self._service_timeout, quiet_nodes=serving)
             self._reserve_clients(dict.fromkeys(serving, _ALL))
             yield gen.sleep(part.duration)
             return
@@ -174,6 +173,10 @@ class EpisodePacer:
     def _stopped_nodes(self) -> set[NodeId]:
         return {node for fault in self._active if fault.stops_nodes for node in fault.nodes_out}
 
+    @property
+    def _ample_failover_time(self) -> Nanos:
+        return max(MIN_RECOVERY_TIME, 2 * self._longest_failover)
+
     def _choose_target(
         self, fault: ComponentSpec, part: EpisodePart, first_nodes: Sequence[NodeId]
     ) -> Target:
@@ -189,7 +192,9 @@ class EpisodePacer:
             return part.injections.draw_target()
         return NodeSetTarget(name_nodes(first_nodes))
 
-    def _await_failover(self, result: VisitResult, timeout: Nanos) -> Script[None]:
+    def _await_failover(
+        self, result: VisitResult, timeout: Nanos, quiet_nodes: Collection[NodeId] = ()
+    ) -> Script[None]:
         """Wait until the other nodes serve updates, or until it is clear that they will not."""
         if self._nodes_out.issuperset(self._system.nodes):
             return
@@ -197,9 +202,9 @@ class EpisodePacer:
         if not is_expected:
             timeout = MIN_RECOVERY_TIME
         elif self._has_missed_failover:
-            timeout = min(timeout, max(MIN_RECOVERY_TIME, 2 * self._longest_failover))
+            timeout = min(timeout, self._ample_failover_time)
         start = self._runner.now
-        has_served = yield from self._await_service(timeout)
+        has_served = yield from self._await_service(timeout, quiet_nodes)
         if has_served:
             self._longest_failover = max(self._longest_failover, self._runner.now - start)
         if self._is_over() or result.failover is FailoverOutcome.UNSERVED:
@@ -246,7 +251,7 @@ class EpisodePacer:
         """Heal the faults so far, and let the system serve a few updates."""
         self._reserve_clients(dict.fromkeys(self._system.nodes, _ALL_BUT_ONE))
         yield from self._heal_all(result)
-        yield from self._await_service(self._service_timeout)
+        yield from self._await_service(self._service_timeout, quiet_nodes=self._system.nodes)
         self._reserve_clients(dict.fromkeys(self._system.nodes, _ALL))
 
     def _heal_all(self, result: VisitResult) -> Script[None]:
@@ -272,9 +277,18 @@ class EpisodePacer:
                 return
             yield gen.sleep(SECOND)
 
-    def _await_service(self, timeout: Nanos) -> Script[bool]:
-        self._observer.watch(self._nodes_out)
-        return (yield from self._await(lambda: self._observer.has_served, timeout))
+    def _await_service(self, timeout: Nanos, quiet_nodes: Collection[NodeId] = ()) -> Script[bool]:
+        """Wait until an update is served, at first with only one client of each quiet node."""
+        observer = self._observer
+        observer.watch(self._nodes_out)
+        if quiet_nodes:
+            self._reserve_clients(dict.fromkeys(quiet_nodes, _ALL_BUT_ONE))
+            quiet_time = min(timeout, self._ample_failover_time)
+            if (yield from self._await(lambda: observer.has_served, quiet_time)):
+                return True
+            self._reserve_clients({})  # Those few clients may be stuck, or only read.
+            timeout -= quiet_time
+        return (yield from self._await(lambda: observer.has_served, timeout))
 
     def _await(self, condition: Callable[[], bool], timeout: Nanos) -> Script[bool]:
         deadline = self._runner.now + timeout

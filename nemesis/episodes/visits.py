@@ -97,7 +97,10 @@ def list_default_targets(system: System) -> list[TargetName]:
     """Return each role of each service, or each of its nodes if it reports no roles."""
     services = list_tested_services(system)
     if not services or not isinstance(system, ExternalSystem):
-        return _list_service_targets("", system.nodes, system.managers, system.roles)
+        chains = system.capabilities.chains
+        has_short_chains = bool(chains) and max(map(len, chains)) < _REPLICA_ROLES["middle"]
+        roles = system.roles - {"middle"} if has_short_chains else system.roles
+        return _list_service_targets("", system.nodes, system.managers, roles)
     targets = []
     for service in services:
         nodes = system.services[service]

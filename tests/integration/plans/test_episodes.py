@@ -135,6 +135,14 @@ def test_few_clients_are_active_before_a_fault_that_follows_a_failover_closely(
     assert (len(other_threads) == 2) == is_quiet
 
 
+def test_failover_is_found_although_the_few_active_clients_only_read() -> None:
+    isolate = ISOLATE | {"targets": "leader", "duration": "50ms"}
+    kill = {"episode": "isolate", "fault": "kill", "targets": "others"}
+    workload = {"name": "register", "readers": {"node": "n3", "threads": 4}}
+    _, history = run(make_plan(isolate, kill, workload=workload, rate=30))
+    assert find_episodes(history)[0].outcome.failover is FailoverOutcome.SERVED
+
+
 def test_episodes_repeat_until_the_time_limit_but_all_run_once() -> None:
     def list_names(time_limit: str) -> list[str]:
         _, history = run(make_plan(CRASH, PAUSE, time_limit=time_limit))

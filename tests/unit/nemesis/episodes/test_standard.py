@@ -109,6 +109,7 @@ def test_system_without_roles_is_visited_node_by_node(nodes: int) -> None:
         ("raft", 1, ["n1"]),
         ("raft", 9, ["leader", "follower"]),
         ("craq", 2, ["head", "leader", "tail", "manager"]),
+        ({"name": "craq", "chains": 3}, 6, ["head", "leader", "tail", "manager"]),
     ],
 )
 def test_only_roles_that_some_node_has_are_visited(
