@@ -130,7 +130,7 @@ class FaultsAppliedChecker:
         return CheckResult(Verdict.VALID, None, data)
 
     def _explain_not_started(self, kind: str, package: str, name: str) -> Finding:
-        if package not in self.missed_events:
+        if package not in self.missed_events or kind == catalog.STEP.kind:
             return _not_scheduled_finding(kind, name)
         return FindingCode.FAULT_NOT_SCHEDULED.finding(
             f"the `{name}` fault did not start, because {self.missed_events[package]}",

@@ -131,4 +131,4 @@ def test_run_without_faults_continues_while_its_last_writes_fail(
     }
     result = run(tmp_path, system=system, nodes=1, rate=20, time_limit="4s")
     assert result.exit_code == exit_code, result.summary
-    assert result.evidence.operations["write"].failed
+    assert result.evidence.operations["write"].unknown
