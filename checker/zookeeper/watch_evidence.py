@@ -7,7 +7,7 @@ znode, are *possible* changes at any zxid. The rules of watch.py become these:
 - W1, W4: If a watch's znode certainly changed, and a reply in the session shows that change, an
   event arrived between the request for the watch and that reply. An earlier change may have caused
   it. Watches that a certain change separates need separate events.
-- W2, W5: Each event has a watch of its own that was requested before it. A certain or possible
+- W2, W5: Each event has a separate watch that was requested before it. A certain or possible
   change of its type was requested before it too, and is not known to precede that watch.
 - W3: An event does not precede one that was due at an earlier zxid than any change that can have
   caused it.

@@ -1,6 +1,6 @@
 """HTTP clients, which perform each operation as one or more templated requests.
 
-No error status shows by itself that a request had no effect, because applications and gateways
+No error status alone shows that a request had no effect, because applications and gateways
 choose them freely. etcd, for example, answers 429 to a put that it has applied.
 """
 

@@ -191,7 +191,7 @@ _STEPS: Mapping[int, Callable[[PlanNode, Path], None]] = {1: _migrate_from_forma
 
 
 def _is_from_prerelease(tree: PlanNode, run_dir: Path) -> bool:
-    """Return whether a plan in format 1, or the run beside it, shows that it predates 0.1.0."""
+    """Return whether a plan in format 1, or the run next to it, shows that it predates 0.1.0."""
     results = _read_if_regular(run_dir / "results.json", _MAX_RESULTS_BYTES)
     with suppress(*JSON_DECODE_ERRORS):
         return "nearby_faults" not in msgspec.json.decode(results, type=dict[str, msgspec.Raw])

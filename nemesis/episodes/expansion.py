@@ -95,7 +95,7 @@ def _list_expected_faults(system: System) -> set[str]:
 
 
 def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> str:
-    """Return why a correct system may break its promises under a fault, or ""."""
+    """Return why a correct system may break its guarantees under a fault, or ""."""
     capabilities = system.capabilities
     fault_type = get_fault_type(fault.name, fault.options)
     excluded: Mapping[str, str] = capabilities.excluded_faults

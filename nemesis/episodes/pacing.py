@@ -35,7 +35,9 @@ WARM_UP = 300 * MS
 COOL_DOWN = 300 * MS
 # How long the workload waits to be served after the healing. The service check then takes over.
 COOL_DOWN_TIMEOUT = 2 * SECOND
-BRIEF_SERVICE = 100 * MS  # The same between two steps of an episode.
+# For how long a restarted majority serves before the other nodes return. A fault that is shorter
+# than this, and that another follows, gets only a few updates.
+BRIEF_SERVICE = 100 * MS
 MAX_HEAL_ATTEMPTS = 5
 
 IdleClients = Mapping[NodeId, slice]  # Which of the clients of each node must not send requests.

@@ -37,7 +37,7 @@ from weaklink.nemesis.faults.process import ProcessNemesis
 
 DEFAULT_DOWNTIME = 100 * MS  # Per node, unless the plan gives a `duration`.
 RETRY_DELAY = 100 * MS  # Added to `node_interval`, which may be 0, after a skipped attempt.
-MAX_RETRY_TIME = 60 * SECOND  # A node that has exited by itself may never return.
+MAX_RETRY_TIME = 60 * SECOND  # A node that has exited unprompted may never return.
 NEXT_NODE = "next"  # As the target of a stop op: roll back only the next node.
 
 

@@ -117,7 +117,7 @@ class StreamRequests:
     async def list_subjects(self, pattern: str, contacted: NodeId) -> tuple[set[str], NodeId]:
         """Return the subjects that match a pattern, and the server that listed them.
 
-        `jsStreamInfoRequest` in jetstream_api.go sorts them anew for each page of 100,000. Pages
+        `jsStreamInfoRequest` in jetstream_api.go sorts them again for each page of 100,000. Pages
         must overlap, because a deletion moves the later subjects to the previous page.
         """
         subjects: set[str] = set()

@@ -42,7 +42,7 @@ def check_line_lengths(data: bytes | mmap.mmap, source: str) -> None:
         if newline < 0:
             message = (
                 f"the line is longer than {MAX_HISTORY_LINE_BYTES >> 20} MB. Write each operation "
-                "on a line of its own"
+                "on a separate line"
             )
             location = SourceLocation(source, _count_lines(data, start) + 1)
             raise HistoryError.from_location(location, message)

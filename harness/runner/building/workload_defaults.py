@@ -43,7 +43,7 @@ def infer_defaults(
 
 
 def record_promises(plan: Plan, system: System) -> Plan:
-    """Return a plan whose workload states the promises that it would take from the system."""
+    """Return a plan whose workload states the guarantees that it would take from the system."""
     spec = plan.workload
     promises = _choose_promises(plan, system)
     added = {key: value for key, value in promises.items() if spec.options.get(key) is None}
