@@ -58,8 +58,6 @@ IO_BOUNDARY = (
     "weaklink.harness.client.kafka",
     "weaklink.harness.client.keepalive",
     "weaklink.harness.client.redis",
-    "weaklink.harness.client.sql_operations",
-    "weaklink.harness.client.sql_session",
     "weaklink.harness.client.text_protocol",
     "weaklink.apps.cluster",
     "weaklink.apps.intercept.bypass_monitor",
@@ -166,7 +164,8 @@ FILES_THAT_NAME_FAULTS = (
     # Declarations
     "apps/registrations.py",
     "systems/*/tolerated_faults.py",
-    "systems/databases/guarantees/*",
+    "systems/databases/fault_groups.py",
+    "systems/databases/*/guarantees.py",
     # Scenarios
     "harness/runner/plans/maelstrom_plan.py",
     "harness/search/random_plans/*",
@@ -440,7 +439,7 @@ EXTERNAL_PHRASES = {
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
     ("harness/store/error_findings.py", "runtime error"),  # Go.
     ("apps/compose/containers/project.py", "already exists"),  # containerd.
-    ("harness/client/sql_session.py", "is not available"),  # PostgreSQL, about an extension.
+    ("systems/databases/sql/session.py", "is not available"),  # PostgreSQL, about an extension.
     ("apps/intercept/protocols/sql.py", "repeatable read"),  # An SQL statement of a service.
     ("apps/intercept/protocols/sql.py", "FOR UPDATE"),
     ("apps/intercept/protocols/sql.py", "ON CONFLICT"),

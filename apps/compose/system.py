@@ -85,7 +85,7 @@ from weaklink.nemesis.actions import (
 )
 from weaklink.nemesis.catalog import PACKET
 from weaklink.nemesis.validation.kinds import iter_known_faults
-from weaklink.systems.databases.database_options import EtcdOptions
+from weaklink.systems.databases.options import EtcdOptions
 from weaklink.systems.services.cluster_steps import ClusterStep, ClusterSteps
 from weaklink.systems.services.group import ServiceGroup
 from weaklink.systems.services.placeholders import (
@@ -152,7 +152,7 @@ class EtcdContainers(ContainerProgram):
 
     def use_client(self, options: EtcdOptions) -> None:
         """Configure the clients. The options that configure a server are ignored."""
-        from weaklink.systems.databases.etcd import EtcdSystem
+        from weaklink.systems.databases.etcd.server import EtcdSystem
 
         self._etcd = etcd = EtcdSystem(self.nodes, options)
         self.supports = etcd.supports

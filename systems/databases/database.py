@@ -34,7 +34,7 @@ from weaklink.harness.contracts.server_settings import (
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.packages.spec import matches_version
-from weaklink.systems.databases.database_options import DatabaseOptions
+from weaklink.systems.databases.options import DatabaseOptions
 
 OptionsT = TypeVar("OptionsT", bound=DatabaseOptions)
 # The section of the tables, queues and streams that Weaklink creates.

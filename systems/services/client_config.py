@@ -23,13 +23,17 @@ from weaklink.harness.client.request_rendering import (
     pair_with_paths,
 )
 from weaklink.harness.client.requests import ClientRequest, CommandArgv, StatusCode, check_one_of
-from weaklink.harness.client.sql import SqlClientFactory, SqlClientOptions, check_statements
 from weaklink.harness.client.text_protocol import (
     TextClientFactory,
     TextRequest,
     check_text_requests,
 )
 from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.systems.databases.sql.client import (
+    SqlClientFactory,
+    SqlClientOptions,
+    check_statements,
+)
 from weaklink.systems.services.jsonl_client import JsonlClientFactory
 
 _NOT_EMPTY = Meta(min_length=1)

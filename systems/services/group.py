@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
-from weaklink.harness.client.request_validation import check_and_route_request
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem, RequestTarget
 from weaklink.harness.contracts.external_system import (
@@ -39,6 +38,7 @@ from weaklink.systems.services.commands import capture_command
 from weaklink.systems.services.dependencies import unknown_service_error
 from weaklink.systems.services.placeholders import empty_placeholders, make_service_placeholders
 from weaklink.systems.services.program import ProgramSystem
+from weaklink.systems.services.request_validation import check_and_route_request
 from weaklink.systems.services.service_options import OneshotRequest
 from weaklink.systems.services.setup_request import send_setup_request
 

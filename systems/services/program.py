@@ -45,8 +45,6 @@ from weaklink.harness.client.request_rendering import (
     render_text,
 )
 from weaklink.harness.client.requests import CommandArgv, HttpRequest
-from weaklink.harness.client.sql import LEADER, SqlClientFactory
-from weaklink.harness.client.sql_session import make_setup_error
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ClusterContext,
@@ -77,6 +75,8 @@ from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.nemesis.actions import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role
 from weaklink.nemesis.tolerance import STOPPED_NODE_CANNOT_LEAVE, STOPPED_NODE_REMOVALS
 from weaklink.systems.databases.bootstrap import BootstrapTasks
+from weaklink.systems.databases.sql.client import LEADER, SqlClientFactory
+from weaklink.systems.databases.sql.session import make_setup_error
 from weaklink.systems.services import program_operations as operations
 from weaklink.systems.services.client_config import (
     find_defined_operations,

@@ -12,7 +12,7 @@ from weaklink.harness.base.options import OptionError, Options, Period
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
-from weaklink.systems.databases.database_options import (
+from weaklink.systems.databases.options import (
     EtcdServiceOptions,
     MariaDbOptions,
     MongoServiceOptions,

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE
-from weaklink.harness.client.service_connection import ServiceConnection
 from weaklink.harness.client.services import RequestTarget
-from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
 from weaklink.harness.history.op import OK
+from weaklink.systems.databases.sql.session import PERMANENT_ERRORS, make_setup_error
+from weaklink.systems.services.service_connection import ServiceConnection
 
 _TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
 _PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")

@@ -44,7 +44,6 @@ from weaklink.harness.client.outcome import (
 from weaklink.harness.client.redis import SCAN_COMMANDS
 from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.client.request_rendering import render_text, render_value
-from weaklink.harness.client.request_validation import check_request
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.client.response import (
     NOT_FOUND_CODE,
@@ -52,16 +51,17 @@ from weaklink.harness.client.response import (
     ServiceResponse,
     classify_response,
 )
-from weaklink.harness.client.service_connection import (
+from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
+from weaklink.harness.contracts.external_system import NodeAddresses, format_client_error
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.databases.sql.client import IdleSqlSessions, SqlRequestExecutor
+from weaklink.systems.services.request_validation import check_request
+from weaklink.systems.services.service_connection import (
     is_served_redis_error,
     make_redis_client,
     parse_output,
     run_on_target,
 )
-from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
-from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor
-from weaklink.harness.contracts.external_system import NodeAddresses, format_client_error
-from weaklink.harness.history.node_state import NodeId
 
 MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement for each query.
 _SERVED_CODES = (CAPTURE_FAILED, ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR)

@@ -44,17 +44,17 @@ from weaklink.harness.client.outcome import (
 )
 from weaklink.harness.client.request_codes import SUSPECTED_ERROR
 from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.request_validation import (
+from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
+from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
+from weaklink.systems.services.request_validation import (
     RequestT,
     check_and_route_request,
     check_request,
 )
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
-from weaklink.harness.client.service_connection import ClassifiedResponse, ServiceConnection
-from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
-from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
+from weaklink.systems.services.service_connection import ClassifiedResponse, ServiceConnection
 
 TargetResolver = Callable[[ServiceRequest], RequestTarget]
 # Revises the outcome of a request, given its response and its placeholders.

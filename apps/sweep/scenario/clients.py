@@ -21,11 +21,11 @@ from weaklink.apps.sweep.scenario.interactive import InteractiveScenario
 from weaklink.apps.sweep.scenario.operations import InvocationRecorder, WorkloadScenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient
 from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.sql import SqlStatement
 from weaklink.harness.contracts.driver import select_options
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.actions import CLIENTS
+from weaklink.systems.databases.sql.client import SqlStatement
 
 if TYPE_CHECKING:
     from weaklink.apps.sweep.scenario.container_command import ContainerCommandScenario

@@ -53,9 +53,9 @@ from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.systems.databases.database_options import NatsOptions
-from weaklink.systems.databases.etcd import EtcdSystem
-from weaklink.systems.databases.nats import NatsSystem
+from weaklink.systems.databases.etcd.server import EtcdSystem
+from weaklink.systems.databases.nats.server import NatsSystem
+from weaklink.systems.databases.options import NatsOptions
 
 EXAMPLES = ROOT / "docs" / "examples"
 ADAPTER_GUIDE = EXAMPLES.parent / "how-to/adapter.md"

@@ -16,7 +16,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.drivers.live.client_pool import ExternalClientGateway
 from weaklink.harness.history.op import Op, invoke, ok
-from weaklink.systems.databases.etcd import EtcdSystem
+from weaklink.systems.databases.etcd.server import EtcdSystem
 
 ADDRESSES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}
 

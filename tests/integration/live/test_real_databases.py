@@ -271,7 +271,7 @@ def test_snapshot_isolation_survives_a_kill_of_all_nodes(
 def test_startup_failure_is_reported_with_node_log(
     tmp_path: Path, run_token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from weaklink.systems.databases import etcd
+    from weaklink.systems.databases.etcd import server as etcd
 
     def launch(self: Any, address: Any, addresses: Any, directory: str) -> Any:
         return etcd.LaunchSpec(("etcd", "--no-such-flag"))

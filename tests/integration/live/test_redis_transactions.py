@@ -13,8 +13,8 @@ import pytest
 
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.redis import RedisSystem
-from weaklink.systems.databases.redis_client import RedisSentinelClient
+from weaklink.systems.databases.redis.client import RedisSentinelClient
+from weaklink.systems.databases.redis.server import RedisSystem
 from weaklink.systems.services.client_config import ClientOptions, make_client_factory
 
 redis = pytest.importorskip("redis")

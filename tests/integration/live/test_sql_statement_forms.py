@@ -12,10 +12,10 @@ import pytest
 
 from tests.support.live.sql_servers import start_mariadb, start_postgres
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.client.sql import SqlClientFactory, SqlClientOptions
-from weaklink.harness.client.sql_operations import SqlIsolation
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.history.op import OK, invoke
+from weaklink.systems.databases.sql.client import SqlClientFactory, SqlClientOptions
+from weaklink.systems.databases.sql.operations import SqlIsolation
 
 pytestmark = pytest.mark.real
 

@@ -19,8 +19,8 @@ from weaklink.harness.packages.installation import Installation, get_cache_direc
 from weaklink.harness.runner.building import packages
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.executors.process_pool import imap_unordered
-from weaklink.systems.databases.database_options import MariaDbOptions
-from weaklink.systems.databases.mysql import MySqlSystem
+from weaklink.systems.databases.options import MariaDbOptions
+from weaklink.systems.databases.sql.mysql.binlog_replication import MySqlSystem
 
 SERVER = f'{sys.executable} -m http.server --bind "$1" "$2"'
 PROGRAM_PLAN = """

@@ -22,7 +22,7 @@ from tests.support.suites_plugin import NIGHT_ONLY
 from tests.support.zookeeper_wire import TIMEOUT_S, WireSession, connect_socket, frame
 from weaklink import Cluster, FaultError, Op
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.systems.databases.kazoo_session import KazooSession
+from weaklink.systems.databases.zookeeper.kazoo_session import KazooSession
 from weaklink.systems.zookeeper.client import register_path
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("zookeeper-protocol")]

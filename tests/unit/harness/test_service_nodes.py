@@ -6,7 +6,7 @@ from contextlib import closing
 
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.port_reservation import PortReservation
-from weaklink.systems.databases.zookeeper import _server_id
+from weaklink.systems.databases.zookeeper.server import _server_id
 
 
 def test_sharing_ports_does_not_require_a_client_port() -> None:

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Set
 from enum import Enum
 from typing import Any
 
-from weaklink.harness.client.sql import to_json_value
 from weaklink.harness.history.op import INFO
+from weaklink.systems.databases.sql.client import to_json_value
 
 _INTEGER_RANGE = range(-(2**63), 2**64)  # What MessagePack can encode.
 

@@ -28,9 +28,9 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     name_columns,
     quote_identifier,
 )
-from weaklink.harness.client.mysql import MySqlSession
-from weaklink.harness.client.sql_session import SqlStatementError
 from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.systems.databases.sql.mysql.client import MySqlSession
+from weaklink.systems.databases.sql.session import SqlStatementError
 
 _LOGIN_ERRORS = (1044, 1045, 1049, 1130, 1698)
 _PRIVILEGE_ERRORS = (1044, 1142)

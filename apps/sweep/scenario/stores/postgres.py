@@ -23,7 +23,7 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     TableId,
     count_rows,
 )
-from weaklink.harness.client.postgres import connection_defaults
+from weaklink.systems.databases.sql.postgres.client import connection_defaults
 
 _TABLES_PER_QUERY = 200
 _BEGIN = """

@@ -18,7 +18,7 @@ import pytest
 
 from apps.tests.support.conversations import decoding_proxy
 from weaklink.apps.intercept.protocols.decoder import Request
-from weaklink.systems.databases.rabbitmq import SERVER_PATH, START_SCRIPT
+from weaklink.systems.databases.rabbitmq.server import SERVER_PATH, START_SCRIPT
 
 pytestmark = [
     pytest.mark.live,

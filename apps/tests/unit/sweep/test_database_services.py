@@ -11,9 +11,9 @@ from weaklink.apps.sweep.sweep_cases import find_sweep_targets
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
-from weaklink.systems.databases.database_options import PostgresOptions, RedisOptions
-from weaklink.systems.databases.postgres import PostgresSystem
-from weaklink.systems.databases.redis import RedisSystem
+from weaklink.systems.databases.options import PostgresOptions, RedisOptions
+from weaklink.systems.databases.redis.server import RedisSystem
+from weaklink.systems.databases.sql.postgres.server import PostgresSystem
 
 
 @pytest.mark.parametrize(

@@ -17,11 +17,11 @@ import pytest
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems import EXTERNAL_SYSTEMS
-from weaklink.systems.databases.etcd import EtcdSystem
-from weaklink.systems.databases.etcd_client import EtcdClient
-from weaklink.systems.databases.rabbitmq_client import classify_error
-from weaklink.systems.databases.redis import RedisSystem
-from weaklink.systems.databases.redis_client import RedisSentinelClient
+from weaklink.systems.databases.etcd.client import EtcdClient
+from weaklink.systems.databases.etcd.server import EtcdSystem
+from weaklink.systems.databases.rabbitmq.client import classify_error
+from weaklink.systems.databases.redis.client import RedisSentinelClient
+from weaklink.systems.databases.redis.server import RedisSystem
 
 
 # "program" and "services" cannot be built without options.

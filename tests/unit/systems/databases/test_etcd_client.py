@@ -12,9 +12,9 @@ import pytest
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.database_options import EtcdOptions
-from weaklink.systems.databases.etcd import EtcdSystem
-from weaklink.systems.databases.etcd_client import EtcdClient
+from weaklink.systems.databases.etcd.client import EtcdClient
+from weaklink.systems.databases.etcd.server import EtcdSystem
+from weaklink.systems.databases.options import EtcdOptions
 
 
 class ModelClient(EtcdClient):

@@ -20,8 +20,8 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.components import build_system
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis.actions import REMOVE_NODE, TRANSFER
-from weaklink.systems.databases.database_options import MongoOptions
-from weaklink.systems.databases.mongodb import MongoSystem
+from weaklink.systems.databases.mongodb.server import MongoSystem
+from weaklink.systems.databases.options import MongoOptions
 
 errors = pytest.importorskip("pymongo.errors")
 
@@ -34,7 +34,7 @@ TXN = invoke("txn", [["r", 1, None], ["append", 1, 1]])
 def classify(
     op: Op, error: Any, *, is_committing: bool = False, may_be_repeated: bool = False
 ) -> str:
-    from weaklink.systems.databases.mongodb_client import complete_from_error
+    from weaklink.systems.databases.mongodb.client import complete_from_error
 
     return complete_from_error(
         op, error, is_committing=is_committing, may_be_repeated=may_be_repeated
@@ -224,7 +224,7 @@ def test_pinned_client_does_not_wait_for_a_member_that_is_down(
         finally:
             await client.close()
 
-    monkeypatch.setattr("weaklink.systems.databases.mongodb_client._PROBE_TIMEOUT_S", 60)
+    monkeypatch.setattr("weaklink.systems.databases.mongodb.client._PROBE_TIMEOUT_S", 60)
     completion = asyncio.run(write())
     assert completion.type == "fail"
     assert completion.error == ["unavailable", "ConnectionRefusedError"]

@@ -16,15 +16,15 @@ from msgspec import json
 
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.database_options import NatsOptions
-from weaklink.systems.databases.nats import NatsSystem
-from weaklink.systems.databases.nats_api import connect
-from weaklink.systems.databases.nats_client import (
+from weaklink.systems.databases.nats.api import connect
+from weaklink.systems.databases.nats.client import (
     EXPECTED_SEQUENCE,
     MAX_CONDITIONAL_ATTEMPTS,
     NatsClient,
 )
-from weaklink.systems.databases.nats_replica import ConsumerPool, pull_subjects
+from weaklink.systems.databases.nats.replica import ConsumerPool, pull_subjects
+from weaklink.systems.databases.nats.server import NatsSystem
+from weaklink.systems.databases.options import NatsOptions
 
 errors = pytest.importorskip("nats.errors")
 

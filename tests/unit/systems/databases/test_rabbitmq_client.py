@@ -11,10 +11,10 @@ import pytest
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases import rabbitmq_client
-from weaklink.systems.databases.database_options import RabbitMQOptions
-from weaklink.systems.databases.rabbitmq import RabbitMQSystem
-from weaklink.systems.databases.rabbitmq_client import FILLER, RabbitMQClient, pad_body
+from weaklink.systems.databases.options import RabbitMQOptions
+from weaklink.systems.databases.rabbitmq import client as rabbitmq_client
+from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQClient, pad_body
+from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
 
 exceptions = pytest.importorskip("aio_pika.exceptions")
 RECEIVE = invoke("receive", key=1)

@@ -8,9 +8,9 @@ import pytest
 
 from weaklink.harness.base.options import OptionError, OptionErrors
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.database_options import RedisOperationOptions, RedisOptions
-from weaklink.systems.databases.redis import RedisSystem, ValkeySystem
-from weaklink.systems.databases.redis_requests import RedisRequest
+from weaklink.systems.databases.options import RedisOperationOptions, RedisOptions
+from weaklink.systems.databases.redis.requests import RedisRequest
+from weaklink.systems.databases.redis.server import RedisSystem, ValkeySystem
 
 
 def make_request(op: Op, *spellings: str) -> RedisRequest:

@@ -10,7 +10,7 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.systems.databases.zookeeper import RECONFIG_LAUNCH_SCRIPT
+from weaklink.systems.databases.zookeeper.server import RECONFIG_LAUNCH_SCRIPT
 
 
 def test_server_keeps_its_own_list_of_members_until_it_is_wiped(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.drivers.live import cluster_admin
 from weaklink.harness.history.op import invoke
 from weaklink.nemesis.actions import MAINTENANCE, REMOVE_NODE, ClusterView
-from weaklink.systems.databases.rabbitmq import RabbitMQSystem
+from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
 
 
 class ScriptedMembers(ExternalSystem):

@@ -1,0 +1,1 @@
+"""The adapters for Redis and Valkey."""
