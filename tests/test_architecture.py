@@ -434,7 +434,7 @@ def test_constraints_pin_every_development_requirement() -> None:
 EXTERNAL_PHRASES = {
     ("harness/base/crash_log_parser.py", "Caused by"),
     ("harness/base/crash_log_parser.py", "fatal error"),
-    ("harness/report/stacks.py", "created by"),
+    ("harness/report/text/stacks.py", "created by"),
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
     ("harness/store/error_findings.py", "runtime error"),  # Go.

@@ -31,7 +31,7 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.report import junit
+from weaklink.harness.report.text import junit
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.store.run_result import RunResult
 

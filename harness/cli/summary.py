@@ -35,11 +35,11 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
-from weaklink.harness.report.coverage_table import format_coverage
-from weaklink.harness.report.evidence import describe_evidence, describe_gap_counts
-from weaklink.harness.report.performance_text import describe_long_startup, summarize_performance
-from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
-from weaklink.harness.report.warnings import (
+from weaklink.harness.report.text.coverage_table import format_coverage
+from weaklink.harness.report.text.evidence import describe_evidence, describe_gap_counts
+from weaklink.harness.report.text.performance import describe_long_startup, summarize_performance
+from weaklink.harness.report.text.verdicts import AUXILIARY_CHECKS
+from weaklink.harness.report.text.warnings import (
     describe_seeded_bugs,
     explain_outcome,
     has_invariant_violation,

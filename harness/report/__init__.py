@@ -43,6 +43,6 @@ def write_results_index(
     The commands that the page shows start with `executable`. If `job` is incomplete, the index
     says so.
     """
-    from weaklink.harness.report.html import index_page
+    from weaklink.harness.report.page import index_page
 
     return index_page.write_index_page(results_dir, executable, job)

@@ -16,9 +16,9 @@ from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots import anomaly as picture, replicas
-from weaklink.harness.report.plots.swimlanes import index_calls, list_observations
-from weaklink.harness.report.verdict_text import format_anomaly_title
-from weaklink.harness.report.warnings import RenderErrorLog
+from weaklink.harness.report.swimlanes import index_calls, list_observations
+from weaklink.harness.report.text.verdicts import format_anomaly_title
+from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 ANOMALIES_DIR = "anomalies"

@@ -24,8 +24,8 @@ from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
-from weaklink.harness.report.evidence import find_tasks_by_package
-from weaklink.harness.report.warnings import (
+from weaklink.harness.report.text.evidence import find_tasks_by_package
+from weaklink.harness.report.text.warnings import (
     INVARIANTS_CHECK,
     NODE_REPORT_CHECKS,
     warn_uniform_failures,

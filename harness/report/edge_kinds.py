@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from weaklink.harness.report.plots.palette import MUTED_COLOR, RED
+from weaklink.harness.report.palette import MUTED_COLOR, RED
 
 _BLUE = "#0B63CE"
 _BLACK = "#111111"

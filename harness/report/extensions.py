@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
     from weaklink.harness.report.reported_run import ReportedRun
-    from weaklink.harness.report.warnings import RenderErrorLog
+    from weaklink.harness.report.text.warnings import RenderErrorLog
     from weaklink.harness.store.node_logs import LogLine
     from weaklink.harness.store.run_result import ResultSection
 

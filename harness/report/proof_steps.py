@@ -23,7 +23,7 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import value_key
-from weaklink.harness.report.plots.swimlanes import describe_observation
+from weaklink.harness.report.swimlanes import describe_observation
 
 # Labels are wrapped, and a proof may depend on any part of a value, so little is left out.
 _MAX_VALUE_WIDTH = 64

@@ -28,8 +28,8 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
-from weaklink.harness.report.html.run_page import link_shrunk_run
+from weaklink.harness.report.page.run_page import link_shrunk_run
+from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.libraries import prepare_dependencies
 from weaklink.harness.runner.checking.check_suite import CheckSuite

@@ -11,8 +11,8 @@ from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.extensions import ReportAdditions
-from weaklink.harness.report.html.page_data import PageData
-from weaklink.harness.report.html.run_page import PAGE_FILE, write_run_page
+from weaklink.harness.report.page.page_data import PageData
+from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.store.run_result import compare_all_with_expected

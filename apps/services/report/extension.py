@@ -18,9 +18,9 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import ReportAdditions, ReportExtension
-from weaklink.harness.report.html.environment import create_jinja_env, create_markdown_env
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.report.warnings import RenderErrorLog
+from weaklink.harness.report.template_environment import create_jinja_env, create_markdown_env
+from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.harness.store.node_logs import read_all_logs
 from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE
 from weaklink.harness.store.run_result import CheckOutcome, ResultSection, primary_failures

@@ -16,10 +16,10 @@ from weaklink.apps.sweep.session_spec import CaseRecord, find_scenario_records
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import PageTab, ReportAdditions
-from weaklink.harness.report.html.environment import create_jinja_env
-from weaklink.harness.report.markdown import format_code_block
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.report.warnings import RenderErrorLog
+from weaklink.harness.report.template_environment import create_jinja_env
+from weaklink.harness.report.text.markdown import format_code_block
+from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.harness.store.run_result import ResultSection
 
 TEMPLATES_DIR = Path(__file__).with_name("templates")

@@ -372,7 +372,7 @@ def _check_file(
 def _serialize_anomalies(check: HistoryCheck) -> tuple[dict[str, object], ...]:
     if not check.result.anomalies:
         return ()
-    from weaklink.harness.report.ascii_timeline import serialize_anomalies
+    from weaklink.harness.report.text.ascii_timeline import serialize_anomalies
 
     return serialize_anomalies(check.history, check.result)
 
@@ -380,7 +380,7 @@ def _serialize_anomalies(check: HistoryCheck) -> tuple[dict[str, object], ...]:
 def _format_operations(check: HistoryCheck) -> list[str]:
     lines = _format_linearization(check.report.linearization)
     if check.result.anomalies:
-        from weaklink.harness.report.ascii_timeline import format_anomalies
+        from weaklink.harness.report.text.ascii_timeline import format_anomalies
 
         lines += ["", *format_anomalies(check.history, check.result)]
     return lines

@@ -63,7 +63,7 @@ def open_report(name: str, results_dir: Path, at: Nanos | None = None) -> int:
     run is a cell of a matrix, open the matrix. The arguments, the result and the errors are those
     of `regenerate_report`.
     """
-    from weaklink.harness.report.failure_report import find_shrunk_run
+    from weaklink.harness.report.text.failure_report import find_shrunk_run
     from weaklink.harness.runner.publishing.matrices import find_matrix_page
 
     run_dir = plan_loader.find_run_directory(name, results_dir)

@@ -23,10 +23,17 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
-from weaklink.harness.report.ascii_timeline import EARLY_EFFECT_NOTE, describe_start_states
 from weaklink.harness.report.broken_rules import get_broken_rule
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.glossary import define_terms
+from weaklink.harness.report.palette import (
+    GRID_COLOR,
+    MUTED_COLOR,
+    OUTCOME_COLORS,
+    RED,
+    TEXT_COLOR,
+    get_fault_color,
+)
 from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.canvas import (
     add_point_axes,
@@ -44,25 +51,18 @@ from weaklink.harness.report.plots.lanes import (
     outline_diamond,
     outline_open_bar,
 )
-from weaklink.harness.report.plots.palette import (
-    GRID_COLOR,
-    MUTED_COLOR,
-    OUTCOME_COLORS,
-    RED,
-    TEXT_COLOR,
-    get_fault_color,
-)
 from weaklink.harness.report.plots.sketch import Area, Font, ShapeStyle, Sketch
-from weaklink.harness.report.plots.swimlanes import (
+from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
+from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
+from weaklink.harness.report.proof_text import format_violated_level
+from weaklink.harness.report.swimlanes import (
     MARK_COLORS,
     WATCH_EVENT_MARK,
     build_marks,
     get_return_time,
     select_counterexample_ops,
 )
-from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
-from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
-from weaklink.harness.report.proof_text import format_violated_level
+from weaklink.harness.report.text.ascii_timeline import EARLY_EFFECT_NOTE, describe_start_states
 from weaklink.harness.store.run_result import capitalize_sentence
 from weaklink.nemesis.catalog import PAUSE
 from weaklink.nemesis.recorded.intervals import (

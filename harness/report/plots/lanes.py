@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
-from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED
+from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED
 from weaklink.harness.report.plots.sketch import Area, Font, Point, ShapeStyle, Sketch
 
 _NAME_FONT = Font(9.5, weight="bold")

@@ -13,15 +13,15 @@ from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
-from weaklink.harness.report.matrix_figures import PERCENTILES, FigureColumn, format_number
-from weaklink.harness.report.matrix_table import MatrixRow, MatrixTable
+from weaklink.harness.report.matrix.figures import PERCENTILES, FigureColumn, format_number
+from weaklink.harness.report.matrix.table import MatrixRow, MatrixTable
+from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED
 from weaklink.harness.report.plots.canvas import (
     create_figure,
     save_figure,
     use_plot_style,
     wrap_to_width,
 )
-from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED
 from weaklink.harness.store.matrix_record import MatrixRun
 
 if TYPE_CHECKING:

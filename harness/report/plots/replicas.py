@@ -17,6 +17,7 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.values import value_key
+from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, OUTCOME_COLORS, RED, TEXT_COLOR
 from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.anomaly import WIDTH
 from weaklink.harness.report.plots.canvas import (
@@ -25,13 +26,6 @@ from weaklink.harness.report.plots.canvas import (
     save_figure,
     use_plot_style,
     wrap_to_width,
-)
-from weaklink.harness.report.plots.palette import (
-    GRID_COLOR,
-    MUTED_COLOR,
-    OUTCOME_COLORS,
-    RED,
-    TEXT_COLOR,
 )
 from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
 from weaklink.nemesis.recorded.intervals import EPISODE_KIND, FaultInterval, select_faults

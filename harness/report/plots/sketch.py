@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
+from weaklink.harness.report.palette import TEXT_COLOR
 from weaklink.harness.report.plots.canvas import measure_text, wrap_to_width
-from weaklink.harness.report.plots.palette import TEXT_COLOR
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -12,7 +12,7 @@ from typing import Literal
 from markupsafe import escape
 
 from weaklink.harness.history.formatting import strip_control_chars
-from weaklink.harness.report.plots.palette import MUTED_COLOR
+from weaklink.harness.report.palette import MUTED_COLOR
 from weaklink.harness.store.run_directory import write_atomic
 
 Point = tuple[float, float]

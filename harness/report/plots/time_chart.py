@@ -8,9 +8,9 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.report.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
 from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
-from weaklink.harness.report.plots.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
 from weaklink.harness.report.plots.svg import Point, SvgDrawing
 from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 

@@ -10,10 +10,11 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_client, format_time, pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
+from weaklink.harness.report.palette import OUTCOME_COLORS, RED
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
-from weaklink.harness.report.plots.palette import OUTCOME_COLORS, RED
 from weaklink.harness.report.plots.panels import find_activity_end
-from weaklink.harness.report.plots.swimlanes import (
+from weaklink.harness.report.plots.time_chart import TimeChart
+from weaklink.harness.report.swimlanes import (
     MARK_COLORS,
     MARK_LABELS,
     WATCH_EVENT_MARK,
@@ -22,7 +23,6 @@ from weaklink.harness.report.plots.swimlanes import (
     index_calls,
     list_observations,
 )
-from weaklink.harness.report.plots.time_chart import TimeChart
 from weaklink.nemesis.recorded.episodes import describe_episode_at
 from weaklink.nemesis.recorded.intervals import FaultInterval
 

@@ -9,22 +9,22 @@ from weaklink.harness.contracts.checker import CONFLICT, Anomaly
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
+from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.harness.report.plots.canvas import add_point_axes
-from weaklink.harness.report.plots.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.harness.report.plots.sketch import Font, Sketch
+from weaklink.harness.report.plots.transaction_layout import (
+    FONT_SIZE,
+    LayoutBox,
+    ProofArrow,
+    TransactionRow,
+    lay_out_transactions,
+)
 from weaklink.harness.report.proof_text import (
     ArrowMeaning,
     describe_notation,
     format_conclusion,
     format_statement,
     list_arrow_meanings,
-)
-from weaklink.harness.report.transaction_layout import (
-    FONT_SIZE,
-    LayoutBox,
-    ProofArrow,
-    TransactionRow,
-    lay_out_transactions,
 )
 
 if TYPE_CHECKING:

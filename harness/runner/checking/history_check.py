@@ -258,8 +258,8 @@ class HistoryCheck:
             OUTPUT_SUFFIXES,
             write_anomaly_plots,
         )
-        from weaklink.harness.report.html.run_page import PAGE_FILE, write_history_page
-        from weaklink.harness.report.warnings import RenderErrorLog
+        from weaklink.harness.report.page.run_page import PAGE_FILE, write_history_page
+        from weaklink.harness.report.text.warnings import RenderErrorLog
         from weaklink.harness.store.file_ownership import replacing_files
         from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 

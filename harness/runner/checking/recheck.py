@@ -31,8 +31,8 @@ from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
-from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.report.text.evidence import collect_evidence
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.plan_builder import PlanBuilder, raise_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -8,7 +8,7 @@ from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.warnings import describe_unparsed_reads, find_unparsed_reads
+from weaklink.harness.report.text.warnings import describe_unparsed_reads, find_unparsed_reads
 from weaklink.harness.store.run_result import COMPLETENESS_CHECK
 from weaklink.nemesis.recorded.absent_nodes import find_unrestored_nodes
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes

@@ -19,10 +19,10 @@ from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
 from weaklink.harness.plan.schema import Plan, list_package_names
-from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.extensions import get_report_extension
-from weaklink.harness.report.failure_faults import describe_faults_near_violation
-from weaklink.harness.report.warnings import (
+from weaklink.harness.report.text.evidence import collect_evidence
+from weaklink.harness.report.text.failure_faults import describe_faults_near_violation
+from weaklink.harness.report.text.warnings import (
     warn_delayed_faults,
     warn_duplicate_deliveries,
     warn_lost_majority,

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.report import github as text, junit
-from weaklink.harness.report.github import GitHubLinks
+from weaklink.harness.report.text import github as text, junit
+from weaklink.harness.report.text.github import GitHubLinks
 from weaklink.harness.runner.publishing.github_api import GitHubClient
 from weaklink.harness.runner.publishing.reports import note_skipped_runs, write_index
 from weaklink.harness.store import failure_db

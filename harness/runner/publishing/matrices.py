@@ -14,7 +14,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.matrix_table import MatrixTable
+from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.store.campaign_stats import get_session_id
 from weaklink.harness.store.matrix_record import (
@@ -162,7 +162,7 @@ def render_merged_matrices(results_dir: Path) -> list[MatrixResult]:
 
 
 def _render_matrix(directory: Path) -> MatrixResult:
-    from weaklink.harness.report.matrix_report import write_matrix_report
+    from weaklink.harness.report.matrix.files import write_matrix_report
 
     with exclusive_lock(directory):
         record = load_matrix(directory)

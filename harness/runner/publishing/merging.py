@@ -13,7 +13,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.plan.migration import READABLE_FORMATS
-from weaklink.harness.report.html.index_page import format_triage_title
+from weaklink.harness.report.page.index_page import format_triage_title
 from weaklink.harness.runner.publishing.matrices import MatrixResult, render_merged_matrices
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.store import campaign_stats, failure_db, job_status, results_merge

@@ -12,7 +12,7 @@ from weaklink.harness.base.log import is_quiet, log_warning
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report import junit
+from weaklink.harness.report.text import junit
 from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.store.campaign_stats import describe_skipped_runs, list_run_directories
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME

@@ -25,7 +25,7 @@ from weaklink.harness.drivers.vm.recording import (
     load_recording,
 )
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.report.failure_report import replace_reproduce_command
+from weaklink.harness.report.text.failure_report import replace_reproduce_command
 from weaklink.harness.runner.reproduction.repro_command import (
     format_replay_command,
     format_vm_run_command,

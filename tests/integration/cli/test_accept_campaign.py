@@ -364,7 +364,7 @@ def test_cells_of_a_whole_matrix_are_accepted_and_resolved_separately(
     checks: dict[str, CheckResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
-    monkeypatch.setattr("weaklink.harness.report.matrix_report.plot_matrix", lambda *_: None)
+    monkeypatch.setattr("weaklink.harness.report.matrix.files.plot_matrix", lambda *_: None)
     Path("a.yaml").write_text(PLAN + MATRIX)
     assert not run_night().passed
     assert main(["accept", "a.yaml", "--signature", "size=small", "--reason", "Issue 7"]) == 0

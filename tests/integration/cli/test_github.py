@@ -39,7 +39,7 @@ from tests.unit.harness.store.test_triage import (
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.report import github as report
+from weaklink.harness.report.text import github as report
 from weaklink.harness.runner.publishing import github_api
 from weaklink.harness.store.job_status import JobStatus, MergedJob, stamp_workflow_run
 from weaklink.harness.store.triage import load_triage

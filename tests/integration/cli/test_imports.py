@@ -129,7 +129,7 @@ with contextlib.redirect_stdout(io.StringIO()):
     assert main() == 1
 """
     modules = list_imports(code, tmp_path, "check", "history.jsonl", "--model", "cas-register")
-    assert "weaklink.harness.report.ascii_timeline" in modules
+    assert "weaklink.harness.report.text.ascii_timeline" in modules
     assert modules & (PLAN_MACHINERY | OTHER_FORMATS | LARGE_LIBRARIES) == set()
 
 

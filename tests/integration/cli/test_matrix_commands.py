@@ -18,7 +18,7 @@ from weaklink.harness.analysis.performance import ThroughputBasis
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.pytest_plugin import WeaklinkFixture
-from weaklink.harness.report.matrix_table import MatrixTable
+from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.runner import batch
 from weaklink.harness.store.failure_db import prune_old_results
 from weaklink.harness.store.matrix_record import load_matrices
@@ -36,7 +36,7 @@ def plan_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def no_plot(monkeypatch: pytest.MonkeyPatch) -> None:
-    target = "weaklink.harness.report.matrix_report.plot_matrix"
+    target = "weaklink.harness.report.matrix.files.plot_matrix"
     monkeypatch.setattr(target, lambda table, path: path.touch())
 
 

@@ -15,7 +15,7 @@ from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.cli.commands import report
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.sim import tracer
-from weaklink.harness.report.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
+from weaklink.harness.report.text.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
 from weaklink.harness.runner.reproduction import recording_hint, sim_recording
 from weaklink.harness.store.recording import load_recording
 from weaklink.harness.store.run_directory import write_json

@@ -22,7 +22,7 @@ from weaklink.harness.drivers.live.hosts.stack_dump import dump_stacks, read_cor
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.script import tell_driver
 from weaklink.harness.plan.schema import LogRules
-from weaklink.harness.report.stacks import condense_dump, select_stacks
+from weaklink.harness.report.text.stacks import condense_dump, select_stacks
 from weaklink.harness.runner.building.build import assemble_test
 from weaklink.harness.runner.monitoring.log_monitor import find_forbidden_lines
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans

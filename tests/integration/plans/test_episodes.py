@@ -14,7 +14,7 @@ from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.contracts.system import plugin
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.coverage_table import tabulate_episodes
+from weaklink.harness.report.text.coverage_table import tabulate_episodes
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.episode_stage import MAX_PENDING_READS
 from weaklink.harness.runner.run import run_plan

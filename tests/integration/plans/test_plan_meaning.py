@@ -21,7 +21,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
-from weaklink.harness.report.verdict_text import AUXILIARY_CHECKS
+from weaklink.harness.report.text.verdicts import AUXILIARY_CHECKS
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.plans.plan_description import describe_plan

@@ -28,8 +28,12 @@ from tests.support.oracles.session_guarantees import GUARANTEES
 from tests.support.oracles.transaction_orders import HIDDEN, DrawnTxn, MicroOp, has_valid_order
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import Call
+from weaklink.harness.report.plots.transaction_layout import (
+    Point,
+    TransactionRow,
+    lay_out_transactions,
+)
 from weaklink.harness.report.proof_text import format_conclusion, format_statement
-from weaklink.harness.report.transaction_layout import Point, TransactionRow, lay_out_transactions
 
 KIND_BY_TERM = {
     "reads-from": "wr",

@@ -19,7 +19,7 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
-from weaklink.harness.report.warnings import warn_duplicate_deliveries
+from weaklink.harness.report.text.warnings import warn_duplicate_deliveries
 from weaklink.workloads import REGISTRY
 
 

@@ -20,7 +20,7 @@ from weaklink.harness.contracts.driver import DumpStacksCommand
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, ok
-from weaklink.harness.report.warnings import warn_uniform_failures
+from weaklink.harness.report.text.warnings import warn_uniform_failures
 from weaklink.harness.runner.building import generators
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults

@@ -25,8 +25,8 @@ from weaklink.checker.transactions.isolation_levels import LEVELS, REPEATABLE_RE
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import History
 from weaklink.harness.report.broken_rules import get_broken_rule
-from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.report.proof_steps import get_cycle
+from weaklink.harness.report.swimlanes import index_calls
 
 # The order of the two writes of x is inferred from T1's read.
 OLDER_VERSION = isolation_levels.to_history(parse_sessions("wx1", "rx1 wx2 wy2", "ry2 rx1"))

@@ -15,15 +15,15 @@ from weaklink.harness.cli.progress import RunProgress
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.report.coverage_table import (
-    MAX_BRIEF_ROWS,
-    format_coverage,
-    tabulate_episodes,
-)
 from weaklink.harness.report.plots.panels import (
     list_background_bands,
     list_episode_names,
     pack_into_rows,
+)
+from weaklink.harness.report.text.coverage_table import (
+    MAX_BRIEF_ROWS,
+    format_coverage,
+    tabulate_episodes,
 )
 from weaklink.harness.store.run_evidence import Coverage, CoverageRow
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, describe_episode_at

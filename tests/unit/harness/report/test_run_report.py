@@ -28,9 +28,9 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.plots import anomaly as picture
-from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.report.verdict_text import summarize_verdicts
+from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.report.text.verdicts import summarize_verdicts
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.store.run_directory import find_first_plot
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected

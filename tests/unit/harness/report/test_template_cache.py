@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from jinja2 import Environment, FileSystemLoader
 
-from weaklink.harness.report.html.template_cache import TemplateCache
+from weaklink.harness.report.template_cache import TemplateCache
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 from tests.unit.checker.transactions.test_anomalies import check_history
 from tests.unit.checker.transactions.test_cycle_survey import EXAMPLES, make_concurrent
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.report.verdict_text import build_verdict_rows
+from weaklink.harness.report.text.verdicts import build_verdict_rows
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.store.run_result import compare_all_with_expected, format_headline

@@ -10,7 +10,7 @@ import pytest
 from weaklink.harness import report
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.report import junit
+from weaklink.harness.report.text import junit
 from weaklink.harness.store import failure_db
 from weaklink.harness.store.file_ownership import (
     ForeignFileError,

@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from weaklink.apps.compose.containers.build_context import IgnoreRules, exclude_results
-from weaklink.harness.report.junit import write_junit_xml
+from weaklink.harness.report.text.junit import write_junit_xml
 
 RUN = "plan/20250101T000000.000"
 

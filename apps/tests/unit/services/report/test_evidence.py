@@ -11,14 +11,14 @@ from tests.support.builders.histories import build_history, fault_op, ok_op, pen
 from tests.support.paths import ROOT
 from tests.unit.checker.run.test_faults_applied import partition_events
 from tests.unit.checker.run.test_thresholds import failed_op
-from tests.unit.harness.report.test_evidence import check_setting_is_listed
+from tests.unit.harness.report.text.test_evidence import check_setting_is_listed
 from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.report.text.evidence import collect_evidence
 from weaklink.harness.store.run_evidence import FaultCount
 from weaklink.harness.store.run_result import compare_all_with_expected
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.report.failure_report import (
+from weaklink.harness.report.text.failure_report import (
     ShrinkSummary,
     render_standalone_markdown,
     save_shrink_summary,

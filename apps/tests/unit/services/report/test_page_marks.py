@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.run_page import read_page_data, write_page
-from tests.unit.harness.report.test_run_page import write_files
+from tests.unit.harness.report.page.test_run_page import write_files
 from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, WATCH, Op

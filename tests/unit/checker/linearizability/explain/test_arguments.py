@@ -12,8 +12,8 @@ from weaklink.checker.bounded_staleness import BoundedStalenessChecker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.linearizability.explain.messages.stories import PROOF_ONLY_NOTE
 from weaklink.checker.lookup import resolve_model
-from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.report.proof_steps import describe_proof_items
+from weaklink.harness.report.swimlanes import index_calls
 
 
 def make_op(start: int, end: int, f: str, value: Any, result: Any) -> list[Any]:

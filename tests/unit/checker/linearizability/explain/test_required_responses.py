@@ -35,9 +35,9 @@ from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.report.ascii_timeline import _to_ascii, format_timeline
 from weaklink.harness.report.edge_kinds import get_edge_kind
-from weaklink.harness.report.plots.swimlanes import index_calls
+from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.report.text.ascii_timeline import _to_ascii, format_timeline
 from weaklink.harness.store.history_loader import load
 
 IRRELEVANT_RESPONSE_NOTE = "its result does not matter"

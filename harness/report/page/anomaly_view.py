@@ -1,0 +1,281 @@
+"""Describe each anomaly for the run's page: where it is on the timeline, and why it is wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.checker import (
+    Anomaly,
+    CheckResult,
+    PartialLinearization,
+    Verdict,
+    format_log_excerpts,
+)
+from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.report.edge_kinds import get_edge_kind
+from weaklink.harness.report.page.transaction_graph import render_transaction_graph
+from weaklink.harness.report.proof_steps import (
+    ProofItem,
+    describe_proof_items,
+    get_cycle,
+    name_anomaly_ops,
+)
+from weaklink.harness.report.swimlanes import (
+    find_related_observations,
+    get_return_time,
+    select_counterexample_ops,
+)
+from weaklink.harness.store.recording_focus import find_stuck_time
+from weaklink.nemesis.recorded.episodes import describe_episode_at
+
+MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.
+
+
+class ViewerStep(Struct, frozen=True):
+    """A step of a partial linearization, with the states around it and its linearization point."""
+
+    op: int
+    before: str
+    after: str
+    point: float
+
+
+class ViewerLinearization(Struct, frozen=True):
+    """A partial linearization in which each step has a linearization point.
+
+    Each illegal operation is `(operation index, reason, number of preceding steps)`.
+    """
+
+    start: str
+    steps: tuple[ViewerStep, ...]
+    illegal_next_ops: tuple[tuple[int, str, int], ...]
+    omitted_steps: int
+    assumed: bool
+    covers_full_prefix: bool
+
+
+class PageAnomaly(Struct, frozen=True):
+    """An anomaly, or a failure without a counterexample, as the page's script receives it.
+
+    Attributes:
+        time: When it became visible.
+        duration: How long it lasted from then, if it is an outage, or 0.
+        stuck_at: For a liveness failure, a later time at which the system was stuck.
+        node: The node that the failure names, or "".
+        violating_op: The invocation index of the operation that is wrong, if there is one.
+        ops: The invocation indices of the counterexample.
+        op_names: Names such as "A" or "T1", by invocation index.
+        observations: The history indices of related events, such as watch notifications.
+    """
+
+    title: str
+    time: Nanos
+    duration: Nanos = 0
+    stuck_at: Nanos | None = None
+    node: str = ""
+    violating_op: int | None = None
+    ops: tuple[int, ...] = ()
+    op_names: dict[int, str] = {}
+    observations: tuple[int, ...] = ()
+    linearizations: tuple[ViewerLinearization, ...] = ()
+
+    def list_named_ops(self) -> set[int]:
+        """Return the operations of the counterexample and of the partial linearizations."""
+        indices = set(self.ops)
+        for linearization in self.linearizations:
+            indices.update(step.op for step in linearization.steps)
+            indices.update(op for op, _, _ in linearization.illegal_next_ops)
+        return indices
+
+
+class CycleStep(Struct, frozen=True):
+    """An operation or event of a dependency cycle, and why it must precede the next one."""
+
+    op: int
+    edge_name: str
+    reason: str
+    evidence: tuple[int, ...]
+
+
+class AnomalyView(Struct, frozen=True):
+    """An anomaly, and the text that explains why it is wrong.
+
+    Attributes:
+        description: The checker's explanation. It may have several lines.
+        op_labels: The text and the route of each named operation, by invocation index.
+        event_labels: The text of each event in the proof, by its index.
+        graph: The HTML of a transaction graph, which replaces `cycle`, or "".
+        remedy: What the user can do about an unknown verdict or an error, or "".
+        episode: A phrase that names the episode in which a violation appeared, or "".
+    """
+
+    anomaly: PageAnomaly
+    description: str
+    notes: Sequence[str] = ()
+    op_labels: Mapping[int, tuple[str, str]] = {}
+    event_labels: Mapping[int, str] = {}
+    cycle: Sequence[CycleStep] = ()
+    graph: str = ""
+    remedy: str = ""
+    episode: str = ""
+
+
+def build_anomaly_view(
+    title: str, anomaly: Anomaly, calls: Mapping[int, Call], history: History
+) -> AnomalyView:
+    """Describe a counterexample.
+
+    Args:
+        title: Its heading.
+        anomaly: The checker's counterexample.
+        calls: The history's client operations, by invocation index.
+        history: The run's history.
+    """
+    items = describe_proof_items(anomaly, calls, find_related_observations(anomaly, history))
+    cycle = _build_cycle_steps(anomaly)
+    indices = set(select_counterexample_ops(anomaly, calls, MAX_COUNTEREXAMPLE_OPS))
+    indices.update(index for step in cycle for index in (step.op, *step.evidence) if index in calls)
+    indices.update(index for index, _ in anomaly.op_names if index in calls)
+    violating_call = None if anomaly.violating_op is None else calls.get(anomaly.violating_op)
+    page_anomaly = PageAnomaly(
+        title=title,
+        time=violating_call.last_op.time if violating_call else anomaly.window[1],
+        violating_op=anomaly.violating_op if violating_call else None,
+        ops=tuple(sorted(indices)),
+        op_names=name_anomaly_ops(anomaly),
+        observations=anomaly.observations,
+        linearizations=tuple(
+            _build_linearization(linearization, calls, history.end_time)
+            for linearization in anomaly.partial_linearizations
+        ),
+    )
+    evidence = [calls[index] for index in page_anomaly.list_named_ops()]
+    op_labels = {}
+    for index in page_anomaly.list_named_ops():
+        call = calls[index]
+        item = items.get(index) or ProofItem("", format_call_label(call), format_route(call))
+        op_labels[index] = item.label, sanitize_line(item.origin)
+    return AnomalyView(
+        page_anomaly,
+        sanitize_line(anomaly.description),
+        notes=_list_notes(anomaly, indices),
+        episode=sanitize_line(describe_episode_at(history, page_anomaly.time, evidence)),
+        op_labels=op_labels,
+        event_labels={index: item.label for index, item in items.items() if index not in calls},
+        cycle=cycle,
+        graph=render_transaction_graph(anomaly, calls),
+    )
+
+
+def build_failure_view(
+    title: str, result: CheckResult, history: History, remedy: str = ""
+) -> AnomalyView:
+    """Describe a result that has no counterexample, such as a crash or an outage.
+
+    Args:
+        title: Its heading.
+        result: The check's result.
+        history: The run's history, at whose end a failure without a recorded time is shown.
+        remedy: What the user can do about it.
+    """
+    details = result.findings[0].details if result.findings else {}
+    time = details.get("time_ns")
+    duration = details.get("duration_ns")
+    node = details.get("node")
+    if result.log_excerpts:
+        time = result.log_excerpts[0].time
+        node = result.log_excerpts[0].node
+    anomaly = PageAnomaly(
+        title=sanitize_line(title),
+        time=time if isinstance(time, int) else history.end_time,
+        duration=duration if isinstance(duration, int) else 0,
+        stuck_at=find_stuck_time(result.findings[0], history) if result.findings else None,
+        node=sanitize_line(node) if isinstance(node, str) else "",
+    )
+    episode = ""
+    if result.verdict == Verdict.INVALID:
+        episode = sanitize_line(describe_episode_at(history, anomaly.time))
+    lines = [result.message or title, *format_log_excerpts(result.log_excerpts, result.message)]
+    notes = []
+    if not isinstance(time, int):
+        notes.append("This has no recorded time, so it is shown at the end.")
+    return AnomalyView(anomaly, "\n".join(lines), notes, remedy=remedy, episode=episode)
+
+
+def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:
+    notes = list(anomaly.explanation)
+    if anomaly.start_states:
+        notes.append(f"The state before these operations: {' or '.join(anomaly.start_states)}.")
+    involved = set(anomaly.counterexample)
+    if omitted := len(involved - shown_ops) + anomaly.omitted_op_count:
+        notes.append(f"Further operations in the contradiction: {omitted:,}.")
+    if anomaly.verified is False:
+        notes.append("It is undecided whether these operations contradict each other in isolation.")
+    return [sanitize_line(note) for note in notes]
+
+
+def _build_cycle_steps(anomaly: Anomaly) -> list[CycleStep]:
+    return [
+        CycleStep(
+            edge.source, get_edge_kind(edge.kind).title, sanitize_line(edge.label), edge.evidence
+        )
+        for edge in get_cycle(anomaly)
+    ]
+
+
+def _build_linearization(
+    linearization: PartialLinearization, calls: Mapping[int, Call], end: Nanos
+) -> ViewerLinearization:
+    """Convert a partial linearization for the viewer, choosing a point in time for each step.
+
+    Operations that never returned are treated as returning at `end`.
+    """
+    spans = []
+    for step in linearization.steps:
+        call = calls[step.op]
+        return_time = get_return_time(call)
+        spans.append((call.invoke.time, end if return_time is None else return_time))
+    point_times = choose_linearization_points(spans)
+    return ViewerLinearization(
+        start=sanitize_line(linearization.start),
+        steps=tuple(
+            ViewerStep(s.op, sanitize_line(s.before), sanitize_line(s.after), point)
+            for s, point in zip(linearization.steps, point_times, strict=True)
+        ),
+        illegal_next_ops=tuple(
+            (r.op, sanitize_line(r.reason), r.position)
+            for r in linearization.illegal_next_ops
+            if r.op in calls
+        ),
+        omitted_steps=linearization.omitted_steps,
+        assumed=linearization.assumed,
+        covers_full_prefix=linearization.covers_full_prefix,
+    )
+
+
+def choose_linearization_points(spans: Sequence[tuple[Nanos, Nanos]]) -> list[float]:
+    """Choose a linearization point within each step's `(invocation, return)` span.
+
+    The points never decrease. The order of `spans` must respect real time.
+
+    >>> choose_linearization_points([(0, 9), (0, 9), (20, 30)])
+    [3.0, 6.0, 25.0]
+    """
+    latest: list[float] = []
+    for _, end in reversed(spans):
+        latest.append(min(end, latest[-1]) if latest else end)
+    latest.reverse()
+    points: list[float] = []
+    earliest = float("-inf")
+    for i, (start, _) in enumerate(spans):
+        earliest = max(start, earliest)
+        competing = 1  # Steps whose points must fit in the same interval.
+        while i + competing < len(spans) and spans[i + competing][0] < latest[i] and competing < 20:
+            competing += 1
+        earliest += max(latest[i] - earliest, 0) / (competing + 1)
+        points.append(earliest)
+    return points
