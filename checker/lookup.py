@@ -16,7 +16,7 @@ from weaklink.checker.linearizability.initial_state import (
 from weaklink.checker.models import MODELS
 from weaklink.checker.models.base import Model, as_model
 from weaklink.checker.models.kv import STRING_MODEL_NAMES
-from weaklink.checker.workloads import OTHER_CHECKERS, WORKLOAD_CHECKERS
+from weaklink.checker.properties import OTHER_CHECKERS, WORKLOAD_CHECKERS
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.checker import Checker

@@ -1,7 +1,7 @@
 """The `acked-queue` workload, whose consumers acknowledge, reject or abandon what they receive.
 
 A client holds at most one message, and its next operation disposes of it. The semantics are in
-`checker/workloads/acked_queue.py`.
+`checker/properties/acked_queue.py`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from random import Random
 
 from msgspec import UNSET, UnsetType
 
-from weaklink.checker.workloads.acked_queue import AckedQueueChecker, is_empty_receive
+from weaklink.checker.properties.acked_queue import AckedQueueChecker, is_empty_receive
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, PositiveDuration, Probability

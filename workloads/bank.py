@@ -15,8 +15,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
-from weaklink.checker.workloads.bank import BankChecker, parse_balances
-from weaklink.checker.workloads.transfers import TransfersChecker
+from weaklink.checker.properties.bank import BankChecker, parse_balances
+from weaklink.checker.properties.transfers import TransfersChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import MAX_COUNT, Count, Probability

@@ -15,8 +15,8 @@ from random import Random
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from weaklink.checker.workloads.counter import CounterBoundsChecker
-from weaklink.checker.workloads.increments import IncrementsChecker
+from weaklink.checker.properties.counter import CounterBoundsChecker
+from weaklink.checker.properties.increments import IncrementsChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.contracts.checker import Checker

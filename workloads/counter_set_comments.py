@@ -13,9 +13,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.workloads.counter import CounterBoundsChecker
-from weaklink.checker.workloads.isolation_anomalies import CausalReverseChecker, CommentsChecker
-from weaklink.checker.workloads.sets import SetFullChecker
+from weaklink.checker.properties.counter import CounterBoundsChecker
+from weaklink.checker.properties.isolation_anomalies import CausalReverseChecker, CommentsChecker
+from weaklink.checker.properties.sets import SetFullChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability

@@ -11,7 +11,7 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from weaklink.checker.workloads.queues import TotalQueueChecker, UnorderedQueueChecker
+from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability

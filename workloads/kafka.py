@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.workloads.kafka import TXN_OPS, KafkaChecker
+from weaklink.checker.properties.kafka import TXN_OPS, KafkaChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability

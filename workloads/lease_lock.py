@@ -15,7 +15,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from weaklink.checker.zookeeper_recipes.lock import LEASE_VOCABULARY, LockRecipeChecker
+from weaklink.checker.zookeeper.recipes.lock import LEASE_VOCABULARY, LockRecipeChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.options import Count, Duration

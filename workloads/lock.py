@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from weaklink.checker.workloads.mutex import MutexChecker
+from weaklink.checker.properties.mutex import MutexChecker
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, PositiveDuration
 from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp

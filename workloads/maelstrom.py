@@ -17,9 +17,8 @@ from msgspec import UNSET, Struct, ValidationError, convert
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.counter import UniqueIdsModel
 from weaklink.checker.models.register import CasRegisterModel
-from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
-from weaklink.checker.workloads.kafka import KafkaChecker
-from weaklink.checker.workloads.maelstrom import (
+from weaklink.checker.properties.kafka import KafkaChecker
+from weaklink.checker.properties.maelstrom import (
     MALFORMED,
     BroadcastChecker,
     EchoChecker,
@@ -27,7 +26,8 @@ from weaklink.checker.workloads.maelstrom import (
     OkFractionChecker,
     WellFormedResponseChecker,
 )
-from weaklink.checker.workloads.sets import SetFullChecker
+from weaklink.checker.properties.sets import SetFullChecker
+from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Options, Probability

@@ -15,7 +15,7 @@ from typing import Any
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from weaklink.checker.workloads.queues import QueueChecker
+from weaklink.checker.properties.queues import QueueChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.workloads.isolation_anomalies import CausalChecker, SequentialChecker
+from weaklink.checker.properties.isolation_anomalies import CausalChecker, SequentialChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability

@@ -13,8 +13,8 @@ from typing import Any
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from weaklink.checker.properties.fresh_reads import FreshReadsChecker
 from weaklink.checker.run.lost_writes import LostWritesChecker
-from weaklink.checker.workloads.fresh_reads import FreshReadsChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.analysis.replica_lag import MAX_CATCH_UP_TIME, SetProgress
 from weaklink.harness.base.durations import SECOND, Nanos

@@ -8,7 +8,7 @@ from itertools import count, islice
 from random import Random
 from typing import Any
 
-from weaklink.checker.workloads.isolation_anomalies import LongForkChecker, WriteSkewChecker
+from weaklink.checker.properties.isolation_anomalies import LongForkChecker, WriteSkewChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability

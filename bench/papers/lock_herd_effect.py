@@ -11,7 +11,7 @@ from bench.papers.experiment import (
     PaperClaim,
     expect_verdict,
 )
-from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
+from weaklink.checker.zookeeper.recipes.herd_effect import expected_message_count
 
 CLIENT_COUNTS = (10, 30, 100, 300, 1000)
 # From this many clients, simulate one server to save time. Client message counts are the same.

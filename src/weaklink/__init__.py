@@ -40,7 +40,7 @@ _HOMES = {
     "checker.run.stats": "StatsChecker",
     "checker.run.thresholds": "ThresholdChecker",
     "checker.transactions": "TransactionChecker",
-    "checker.workloads.kafka": "KafkaChecker",
+    "checker.properties.kafka": "KafkaChecker",
     "checker.zookeeper": "ZooKeeperChecker",
     "harness.api": "run run_matrix start",
     "harness.base.durations": "SECOND parse_duration",

@@ -47,13 +47,13 @@ from weaklink.checker.models.register import (
     RegisterModel as RegisterModel,
     VersionedRegisterModel as VersionedRegisterModel,
 )
+from weaklink.checker.properties.kafka import KafkaChecker as KafkaChecker
 from weaklink.checker.run.availability import AvailabilityChecker as AvailabilityChecker
 from weaklink.checker.run.convergence import ConvergenceChecker as ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker as FaultsAppliedChecker
 from weaklink.checker.run.stats import StatsChecker as StatsChecker
 from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
 from weaklink.checker.transactions import TransactionChecker as TransactionChecker
-from weaklink.checker.workloads.kafka import KafkaChecker as KafkaChecker
 from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
 from weaklink.harness.api import run as run, run_matrix as run_matrix
 from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration

@@ -24,7 +24,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from weaklink.checker.zookeeper_recipes.barrier import BarrierProgressChecker, DoubleBarrierChecker
+from weaklink.checker.zookeeper.recipes.barrier import BarrierProgressChecker, DoubleBarrierChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, serialize_duration
 from weaklink.harness.base.options import Duration

@@ -23,7 +23,7 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct
 
-from weaklink.checker.zookeeper_recipes.configuration import ConfigRecipeChecker
+from weaklink.checker.zookeeper.recipes.configuration import ConfigRecipeChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration, Period

@@ -18,8 +18,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.zookeeper_recipes.counter import CounterRecipeChecker
-from weaklink.checker.zookeeper_recipes.herd_effect import CounterRetryChecker
+from weaklink.checker.zookeeper.recipes.counter import CounterRecipeChecker
+from weaklink.checker.zookeeper.recipes.herd_effect import CounterRetryChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Period, Probability

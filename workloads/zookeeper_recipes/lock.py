@@ -26,11 +26,11 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from weaklink.checker.zookeeper_recipes.herd_effect import (
+from weaklink.checker.zookeeper.recipes.herd_effect import (
     HerdEffectChecker,
     LockMessageCountChecker,
 )
-from weaklink.checker.zookeeper_recipes.lock import (
+from weaklink.checker.zookeeper.recipes.lock import (
     LockAtomicityChecker,
     LockProgressChecker,
     LockRecipeChecker,

@@ -21,7 +21,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.zookeeper_recipes.queue import QueueRecipeChecker
+from weaklink.checker.zookeeper.recipes.queue import QueueRecipeChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Probability

@@ -7,7 +7,7 @@ from math import floor, inf
 from random import Random
 from typing import Any
 
-from weaklink.checker.zookeeper_recipes.herd_effect import MIN_ACQUIRES, HerdEffectChecker
+from weaklink.checker.zookeeper.recipes.herd_effect import MIN_ACQUIRES, HerdEffectChecker
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem

@@ -64,7 +64,7 @@ def read_json(capsys: Output) -> Any:
         ("cas-register", "weaklink.checker.linearizability.checker.encode_history"),
         ("list-append", "weaklink.checker.transactions.checker.parse_transactions"),
         ("bounded-staleness", "weaklink.checker.bounded_staleness.encode_history"),
-        ("set-full", "weaklink.checker.workloads.sets.SetFullChecker.check"),
+        ("set-full", "weaklink.checker.properties.sets.SetFullChecker.check"),
     ],
 )
 def test_work_before_the_verdict_is_interrupted(

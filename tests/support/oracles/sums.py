@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import combinations, permutations
 
-from weaklink.checker.workloads.sum_changes import Amount
+from weaklink.checker.properties.sum_changes import Amount
 from weaklink.harness.history.history import Call
 
 

@@ -13,9 +13,9 @@ import pytest
 from tests.support.builders.histories import MS, build_history, keyed_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.workloads.mutex import MutexChecker
-from weaklink.checker.zookeeper_recipes.leader_election import LeaderElectionChecker
-from weaklink.checker.zookeeper_recipes.lock import LockRecipeChecker
+from weaklink.checker.properties.mutex import MutexChecker
+from weaklink.checker.zookeeper.recipes.leader_election import LeaderElectionChecker
+from weaklink.checker.zookeeper.recipes.lock import LockRecipeChecker
 
 LAST_ZXID = 12
 ENDINGS = ("ok", "fail", "info", None)  # The outcome of the release, if there is one.

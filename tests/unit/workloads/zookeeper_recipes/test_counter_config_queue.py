@@ -14,7 +14,7 @@ from tests.support.fakes.zookeeper_server import FakeZkSimulation
 from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.zookeeper_recipes.herd_effect import max_request_count
+from weaklink.checker.zookeeper.recipes.herd_effect import max_request_count
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.state_machine import ClientStateMachine

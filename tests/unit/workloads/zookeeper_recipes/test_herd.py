@@ -10,7 +10,7 @@ from bench.bugs.zookeeper_recipes import VARIANTS
 from tests.support.fakes.recipe_runner import run_recipe
 from tests.support.options import build_workload, invalid_paths
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
+from weaklink.checker.zookeeper.recipes.herd_effect import expected_message_count
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.summary import format_checks

@@ -24,8 +24,8 @@ from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.cells import select_cell_view
 from weaklink.checker.linearizability.explain.cycle import SourceIndex, find_cycle
 from weaklink.checker.linearizability.initial_state import initial_value_hints
-from weaklink.checker.workloads.queues import TotalQueueChecker, UnorderedQueueChecker
-from weaklink.checker.workloads.sets import SetChecker, SetFullChecker
+from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
+from weaklink.checker.properties.sets import SetChecker, SetFullChecker
 from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
 from weaklink.harness.history.history import History
 from weaklink.harness.report.edge_kinds import EDGE_KINDS

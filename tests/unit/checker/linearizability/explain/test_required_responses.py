@@ -29,8 +29,8 @@ from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
 from weaklink.checker.models.base import UNKNOWN, Model
-from weaklink.checker.workloads.counter import CounterBoundsChecker
-from weaklink.checker.workloads.queues import UnorderedQueueChecker
+from weaklink.checker.properties.counter import CounterBoundsChecker
+from weaklink.checker.properties.queues import UnorderedQueueChecker
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History

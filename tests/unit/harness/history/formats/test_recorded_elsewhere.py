@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from weaklink import check
-from weaklink.checker.workloads import OTHER_CHECKERS
+from weaklink.checker.properties import OTHER_CHECKERS
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.history_loader import load
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
