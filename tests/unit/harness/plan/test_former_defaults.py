@@ -1,6 +1,6 @@
 """A default that has changed since a release is written into the plans which that release saved.
 
-If this test fails, add the former default to `migration.py`, and the upgrade step to the changelog.
+If this test fails, add the former default to `migration/`, and the upgrade step to the changelog.
 To record the defaults of a new release, whose results format is N:
 
     python -m tests.unit.harness.plan.test_former_defaults >tests/data/defaults_format_N.yaml
