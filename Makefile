@@ -12,7 +12,7 @@ BUDGET ?= 30m
 # The other benchmarks in bench/performance take hours, or need an older commit to compare with.
 BENCHMARKS := checker history_formats transaction_checker simulator live_driver
 # Installing the package compiles these, so a change to one of them installs it again.
-NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard harness/drivers/*/native/*.c apps/*/native/*.c) \
+NATIVE_SOURCES := hatch_build.py harness/drivers/live/native/c_sources.py $(wildcard harness/drivers/*/native/*.c apps/*/native/*.c) \
 	harness/base/c_types.pxd $(shell grep -rl --include='*.py' 'from cython.cimports' checker harness $(wildcard apps))
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=

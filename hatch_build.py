@@ -115,7 +115,7 @@ def build_extension(kernels: dict[str, Any], module: str, output: Path) -> None:
 
 def list_shims() -> list[Binary]:
     """Return the LD_PRELOAD shims, which exist only for Linux with glibc."""
-    c_sources = runpy.run_path(str(ROOT / "harness/drivers/live/c_sources.py"))
+    c_sources = runpy.run_path(str(ROOT / "harness/drivers/live/native/c_sources.py"))
     if (glibc := c_sources["glibc_version"]()) is None:
         return []
     return [

@@ -275,7 +275,7 @@ def test_functions_missing_from_conda_python_are_guarded() -> None:
     for path in FILES:
         text = path.read_text()
         for name in missing.findall(text):
-            assert f'hasattr(os, "{name}")' in text, f"{path}: see drivers/live/hosts/libc.py"
+            assert f'hasattr(os, "{name}")' in text, f"{path}: see drivers/live/processes/libc.py"
 
 
 def test_every_module_has_a_docstring() -> None:

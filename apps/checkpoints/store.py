@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 
 STORE_PREFIX = "weaklink-checkpoints-"
 

@@ -16,10 +16,13 @@ from pathlib import Path
 from weaklink.apps.checkpoints.file_snapshots import FileSnapshot, SnapshotWriter
 from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.libc import LIBC, call_libc
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory, remove_tree
-from weaklink.harness.drivers.live.working_directories import ChangeStorage, WorkingDirectories
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.processes.libc import LIBC, call_libc
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory, remove_tree
+from weaklink.harness.drivers.live.programs.working_directories import (
+    ChangeStorage,
+    WorkingDirectories,
+)
 
 # A smaller checkpoint is restored to memory, where a database's recovery syncs its files for free.
 MAX_MEMORY_BYTES = 256 * 10**6

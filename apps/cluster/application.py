@@ -22,10 +22,10 @@ from weaklink.harness.base.captured_secrets import register_captured_secret, sub
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.drivers.live.child_runtime import await_shielded
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
+from weaklink.harness.drivers.live.processes.scratch_directory import remove_tree
 from weaklink.harness.history.node_state import NodeId
 
 FLUSH_TIMEOUT_S = 60.0

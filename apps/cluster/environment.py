@@ -11,7 +11,7 @@ from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.intercept.relay_interception import RelayInterception
 from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.actions import CLIENTS
 

@@ -13,12 +13,12 @@ from weaklink.apps.intercept.unix_sockets import UnixSocketTable
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.external_network import ExternalNetwork
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.local_network import LocalNetwork
-from weaklink.harness.drivers.live.hosts.namespace_network import NamespaceNetwork
-from weaklink.harness.drivers.live.hosts.ssh_network import SshNetwork
-from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
+from weaklink.harness.drivers.live.platforms.local.addresses import LocalNetwork
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.platforms.namespaces.addresses import NamespaceNetwork
+from weaklink.harness.drivers.live.platforms.ssh.addresses import SshNetwork
 from weaklink.harness.history.node_state import NodeId
 
 

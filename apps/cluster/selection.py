@@ -10,7 +10,7 @@ from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import SupportsOwnHosts
 from weaklink.harness.drivers.live.cluster_selection import ClusterSelector
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.nemesis.actions import ConnectionFault, ResetConnections
 
 

@@ -15,10 +15,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.drivers.live.network_selection import select_network_class
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.platforms.network_selection import select_network_class
+from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.actions import ActionResult, ClockAction, DiskAction

@@ -22,8 +22,8 @@ from weaklink.apps.sweep.scenario.stores.discovery import create_server_reader
 from weaklink.apps.sweep.scenario.stores.tables import StoreAccessError, StoreReader
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components

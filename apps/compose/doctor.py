@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from weaklink.apps.compose.containers.capabilities import probe_containers
 from weaklink.apps.compose.containers.leftovers import DeadProject, find_dead_projects
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, ProbeResults
 from weaklink.harness.runner.doctor.host_probes import LOCAL_HOST, HostReport, examine_host

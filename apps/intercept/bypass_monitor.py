@@ -18,8 +18,8 @@ from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
 from weaklink.apps.intercept.unix_sockets import UnixPeerSource
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.links.connections import SocketAddress
+from weaklink.harness.drivers.live.platforms.host import Host
 
 TABLE = "weaklink_traffic"
 _KEY = "ip daddr . meta l4proto . th dport . meta length"

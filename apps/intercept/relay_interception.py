@@ -15,8 +15,8 @@ from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.drivers.live.network.connections import SocketAddress
-from weaklink.harness.drivers.live.network.tcp_relay import (
+from weaklink.harness.drivers.live.links.connections import SocketAddress
+from weaklink.harness.drivers.live.links.tcp_relay import (
     CHUNK_BYTES,
     FilteredStreams,
     InjectedResetError,
@@ -26,7 +26,7 @@ from weaklink.harness.drivers.live.network.tcp_relay import (
     reset_connection,
     write_if_open,
 )
-from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
+from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import DirectedLink
 

@@ -18,7 +18,7 @@ from weaklink.harness.contracts.driver import (
     StopCommand,
     WakeCommand,
 )
-from weaklink.harness.drivers.live.hosts.host import ProcessSpec
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from weaklink.harness.drivers.live.hosts.libc import LIBC
+from weaklink.harness.drivers.live.processes.libc import LIBC
 
 # A run claims a CPU by binding this abstract socket name, which the kernel frees when the run dies.
 CLAIM_ADDRESS = "\0weaklink-cpu-{}"

@@ -54,9 +54,9 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root
-from weaklink.harness.drivers.live.hosts.host import ProcessSpec
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.capability_probe import check_can_drop_root
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.schema import Plan

@@ -34,7 +34,7 @@ from weaklink.apps.simulation.fs_isolation import FileSystemView
 from weaklink.apps.simulation.overlay_main import STABLE_ROOT
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.project_imports import PROJECT_PATH_VARIABLE
-from weaklink.harness.drivers.live.hosts.capability_probe import (
+from weaklink.harness.drivers.live.platforms.capability_probe import (
     PYTHON_NAME_PATTERN,
     parse_module_name,
 )

@@ -26,7 +26,7 @@ from weaklink.apps.simulation.overlay_main import (
     remove_unused_mount_point,
     writable_mounts,
 )
-from weaklink.harness.drivers.live.hosts.libc import LIBC
+from weaklink.harness.drivers.live.processes.libc import LIBC
 
 OVERLAY_SCRIPT = Path(__file__).with_name("overlay_main.py")
 

@@ -32,10 +32,10 @@ from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.hosts.child_env import child_environment
-from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
-from weaklink.harness.drivers.live.hosts.local import ReaperProcess
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.local.hosts import ReaperProcess
+from weaklink.harness.drivers.live.processes.child_env import child_environment
+from weaklink.harness.drivers.live.processes.libc import pidfd_open, pidfd_send_signal
 
 PRIVATE_HOME_VAR = "WEAKLINK_HOME"
 TURN_TIMEOUT_S = 60.0  # The limit on one turn, in real time.

@@ -33,10 +33,10 @@ from weaklink.apps.simulation.path_tracing import PathState, run_traced
 from weaklink.apps.simulation.server_page import ServerPage
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.log import COMMAND_LOGGER, log_command
-from weaklink.harness.drivers.live.hosts.child_env import FIXED_VARIABLES
-from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
-from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory
+from weaklink.harness.drivers.live.processes.child_env import FIXED_VARIABLES
+from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE
 
 DISABLE_VARIABLE = "WEAKLINK_NO_DATA_CACHE"
 CACHE_NAME = "initial-data"

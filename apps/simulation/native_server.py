@@ -42,11 +42,11 @@ from weaklink.harness.base.durations import MS, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NAMESPACES_HINT
-from weaklink.harness.drivers.live import clocks_and_timers, faketime
-from weaklink.harness.drivers.live.hosts.capability_probe import unshare_error
-from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
-from weaklink.harness.drivers.live.native_build import ensure_built
-from weaklink.harness.drivers.live.shared_int_array import map_slots
+from weaklink.harness.drivers.live.clocks import clocks_and_timers, faketime
+from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.platforms.capability_probe import unshare_error
+from weaklink.harness.drivers.live.processes.libc import pidfd_open, pidfd_send_signal
+from weaklink.harness.drivers.live.processes.shared_int_array import map_slots
 
 SERVER_SHIM = Path(__file__).with_name("native") / "server_shim.c"
 # Each server gets one of these bounds on the steps between suspensions. 0 means no suspensions.

@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.drivers.live.hosts.libc import LIBC
+from weaklink.harness.drivers.live.processes.libc import LIBC
 
 SIGSYS_EXIT_CODE = -signal.SIGSYS
 # The protocol number that marks a Unix socket as allowed. Guests use it to reach the simulator.

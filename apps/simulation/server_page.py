@@ -14,7 +14,7 @@ from collections.abc import Container
 from typing import NamedTuple
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.drivers.live.hosts.libc import LIBC
+from weaklink.harness.drivers.live.processes.libc import LIBC
 
 # Wakes a process after a timeout, or for its turn. Other systems only import this module.
 WAKE_SIGNAL = signal.SIGRTMIN + 7 if sys.platform == "linux" else 0

@@ -38,10 +38,10 @@ from weaklink.harness.base.durations import MS, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.drivers.live.hosts.local import ReaperProcess
-from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
-from weaklink.harness.drivers.live.native_build import ensure_built
-from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.platforms.local.hosts import ReaperProcess
+from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE
 
 LIBC_SHIM = Path(__file__).with_name("native") / "libc_shim.c"
 # Interpreter flags that prevent the guest code from being loaded.

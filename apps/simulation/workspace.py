@@ -9,7 +9,7 @@ import tempfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory, remove_tree
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory, remove_tree
 
 WORKSPACE_PREFIX = "weaklink-world-"
 SOCKET_NAME = "door"

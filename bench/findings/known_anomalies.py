@@ -33,7 +33,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
+from weaklink.harness.drivers.live.platforms.local.hosts import RUN_TOKEN_VARIABLE
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import list_bundled_roots, list_plans_in
 

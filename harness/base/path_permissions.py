@@ -13,7 +13,7 @@ def is_private_path(path: str) -> bool:
     others, except for sticky parents such as /tmp. In a user namespace root is not mapped, so the
     owner of `/` counts as root for the parents.
 
-    harness/drivers/live/hosts/ssh_bootstrap.py has a copy, because that script must be
+    harness/drivers/live/platforms/ssh/bootstrap.py has a copy, because that script must be
     self-contained.
     """
     if not hasattr(os, "getuid"):

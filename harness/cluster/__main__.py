@@ -4,7 +4,7 @@ import os
 import sys
 from multiprocessing.connection import Connection
 
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 
 if __name__ == "__main__":
     unshare.enter_user_namespace()  # This must precede any import that starts a thread.

@@ -33,7 +33,7 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
 from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.redaction import SecretRedactor

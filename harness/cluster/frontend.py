@@ -29,7 +29,7 @@ from weaklink.harness.contracts.client_protocol import ProtocolAdapter, Supports
 from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
-from weaklink.harness.drivers.live.network.tunnel_end import TunnelData
+from weaklink.harness.drivers.live.links.tunnel_end import TunnelData
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import (
     CLIENTS,

@@ -19,10 +19,13 @@ from weaklink.harness.cluster.protocol import (
     TunnelOpen,
 )
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.network.connections import LOOPBACK
-from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
-from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
-from weaklink.harness.drivers.live.port_reservation import PortPlaceholder, find_free_ports
+from weaklink.harness.drivers.live.links.connections import LOOPBACK
+from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
+from weaklink.harness.drivers.live.platforms.port_reservation import (
+    PortPlaceholder,
+    find_free_ports,
+)
+from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")

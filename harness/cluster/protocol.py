@@ -10,7 +10,7 @@ from typing import Any, Protocol, runtime_checkable
 from msgspec import Struct
 
 from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.drivers.live.network.tunnel_end import TunnelData
+from weaklink.harness.drivers.live.links.tunnel_end import TunnelData
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 

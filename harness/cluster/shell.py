@@ -19,8 +19,8 @@ from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import omit_znode_delete
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.platforms.namespaces.hosts import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor

@@ -1,8 +1,8 @@
 """Systems whose nodes exchange JSON lines over stdin and stdout, as in Maelstrom.
 
 A message is one line of JSON with the fields "src", "dest" and "body". The live driver routes the
-messages (see harness/drivers/live/stdio_cluster.py), so network faults work on every link without
-root privileges.
+messages (see harness/drivers/live/programs/stdio_cluster.py), so network faults work on every link
+without root privileges.
 """
 
 from __future__ import annotations

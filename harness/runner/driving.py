@@ -23,7 +23,7 @@ from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, Dr
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import StateMachineSystem
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op

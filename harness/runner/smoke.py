@@ -35,7 +35,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import list_remedies
 from weaklink.harness.contracts.gaps import Gap, mark_accepted
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op

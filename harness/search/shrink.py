@@ -22,7 +22,7 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts.capability_probe import parse_module_name
+from weaklink.harness.drivers.live.platforms.capability_probe import parse_module_name
 
 # A word of a shell command that may be a path. White space or an operator delimits it.
 _SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")

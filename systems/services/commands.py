@@ -12,7 +12,10 @@ from contextlib import suppress
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.client.services import CommandResult
-from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory, start_command
+from weaklink.harness.drivers.live.processes.child_env import (
+    locate_working_directory,
+    start_command,
+)
 
 
 def _local_directory_or_none(directory: str) -> str | None:

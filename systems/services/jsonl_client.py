@@ -27,7 +27,7 @@ from weaklink.harness.client.request_rendering import (
 )
 from weaklink.harness.client.requests import CommandArgv
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
-from weaklink.harness.drivers.live.hosts.child_env import start_command, wrap_with_packages
+from weaklink.harness.drivers.live.processes.child_env import start_command, wrap_with_packages
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.services.placeholders import render_argv
 

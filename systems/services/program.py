@@ -68,8 +68,8 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
 )
 from weaklink.harness.contracts.system import check_node
-from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
-from weaklink.harness.drivers.live.hosts.child_env import add_package_paths
+from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
+from weaklink.harness.drivers.live.processes.child_env import add_package_paths
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.nemesis.actions import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role

@@ -73,7 +73,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @functools.cache
 def probe_capabilities() -> dict[str, Any]:
     """Return this machine's capabilities, keyed by their names in `weaklink doctor`."""
-    from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
+    from weaklink.harness.drivers.live.platforms.capability_probe import probe_host
     from weaklink.harness.runner.doctor import host_capabilities, vm_probes
 
     rows = [*host_capabilities.evaluate_features(probe_host()), vm_probes.describe_vm_kernel()]
@@ -82,7 +82,7 @@ def probe_capabilities() -> dict[str, Any]:
 
 def _forget_probe_of_unshare() -> None:
     """Discard the cached answer, which an earlier test may have got while it hid the program."""
-    from weaklink.harness.drivers.live.hosts.capability_probe import unshare_error
+    from weaklink.harness.drivers.live.platforms.capability_probe import unshare_error
 
     unshare_error.cache_clear()
 

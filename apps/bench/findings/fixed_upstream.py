@@ -44,7 +44,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
+from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan

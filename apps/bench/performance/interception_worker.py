@@ -20,7 +20,7 @@ from typing import Any
 import uvloop
 
 from weaklink.apps.intercept.relay_interception import InterceptingRelays
-from weaklink.harness.drivers.live.network.tcp_relay import TcpRelay
+from weaklink.harness.drivers.live.links.tcp_relay import TcpRelay
 
 LINK = ("app", "server")
 CHUNK_BYTES = 1 << 16

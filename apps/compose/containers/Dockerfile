@@ -12,4 +12,4 @@ COPY weaklink /opt/weaklink/weaklink
 ENV PYTHONPATH=/opt/weaklink PYTHONDONTWRITEBYTECODE=
 # This also caches the bytecode, which the official images omit.
 RUN python3 -c "import weaklink.apps.compose.containers.helper_server, \
-weaklink.harness.drivers.live.network.nfqueue_main, weaklink.harness.drivers.live.hosts.process_tree"
+weaklink.harness.drivers.live.links.nfqueue_main, weaklink.harness.drivers.live.processes.process_tree"

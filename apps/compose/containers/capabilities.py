@@ -11,11 +11,14 @@ from weaklink.apps.compose.containers.engine import engine_errors, run_in_thread
 from weaklink.apps.compose.containers.hosts import ContainerHosts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.external_network import run_nft
-from weaklink.harness.drivers.live.hosts.capability_probe import NFT_LOSS_RULES, NFT_PARTITION_RULES
-from weaklink.harness.drivers.live.hosts.local import RunReaper
-from weaklink.harness.drivers.live.network import loopback_nat
-from weaklink.harness.drivers.live.network.nfqueue_shaper import nfqueue_unavailable_reason
+from weaklink.harness.drivers.live.links import loopback_nat
+from weaklink.harness.drivers.live.links.nfqueue_shaper import nfqueue_unavailable_reason
+from weaklink.harness.drivers.live.platforms.addresses import run_nft
+from weaklink.harness.drivers.live.platforms.capability_probe import (
+    NFT_LOSS_RULES,
+    NFT_PARTITION_RULES,
+)
+from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
 from weaklink.nemesis.actions import CLIENTS
 
 _NODE = "probe"

@@ -28,7 +28,7 @@ from weaklink.apps.compose.containers.helper import (
     make_volume_mount,
 )
 from weaklink.apps.compose.containers.layer_digests import LayerDigests
-from weaklink.harness.drivers.live.hosts.scratch_directory import CLEANUP_HOOK
+from weaklink.harness.drivers.live.processes.scratch_directory import CLEANUP_HOOK
 from weaklink.harness.history.node_state import NodeId
 
 # By the Filesystem Hierarchy Standard, programs must tolerate the loss of these files.

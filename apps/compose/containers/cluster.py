@@ -31,13 +31,13 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.backend_selection import select_link_fabric
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
-from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.hosts.local import RunReaper
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.links.fabric import NetworkFabric
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.backend_selection import select_link_fabric
+from weaklink.harness.drivers.live.platforms.host import Host
+from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import (
     CLIENTS,

@@ -12,7 +12,7 @@ import ssl
 import struct
 from contextlib import closing, suppress
 
-from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.links.connections import SocketAddress
 
 HTTP_TIMEOUT_S = 15.0  # An application may load its code for the first request.
 TIMEOUT_S = 3.0

@@ -25,7 +25,7 @@ from weaklink.apps.compose.containers.helper_image import HelperImage
 from weaklink.apps.compose.containers.holder_sockets import PassedSockets, TunneledSockets
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 
 
 def make_bind(source: str, target: str = "", *, read_only: bool = True) -> dict[str, Any]:

@@ -124,7 +124,7 @@ def kill_sender(port: str) -> int | None:
 
     The namespace's first process must be signaled from outside.
     """
-    from weaklink.harness.drivers.live.hosts.process_tree import kill_connection_owner
+    from weaklink.harness.drivers.live.processes.process_tree import kill_connection_owner
 
     return kill_connection_owner((1, "no process has this mark"), int(port))
 

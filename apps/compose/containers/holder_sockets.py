@@ -14,7 +14,7 @@ from weaklink.apps.compose.containers import helper_main
 from weaklink.apps.compose.containers.helper_connection import CALL_TIMEOUT_S, HelperConnection
 from weaklink.apps.compose.containers.helper_server import HelperServer
 from weaklink.apps.compose.containers.tunnel import AcceptedConnection, WindowedTunnelEnd
-from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddress
 
 
 class PassedSockets:

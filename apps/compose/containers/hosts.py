@@ -22,7 +22,7 @@ from weaklink.apps.intercept.certificates import RunAuthority
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.drivers.live.hosts.host import (
+from weaklink.harness.drivers.live.platforms.host import (
     CommandResult,
     ControlPipe,
     Host,
@@ -30,7 +30,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     ProcessHandle,
     ProcessSpec,
 )
-from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
+from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, RunReaper
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS
 

@@ -35,13 +35,13 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.external_network import run_nft
-from weaklink.harness.drivers.live.hosts.host import HostGroup
-from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
-from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.drivers.live.network.tcp_relay import Streams, TcpRelay
+from weaklink.harness.drivers.live.links import loopback_nat, peer_identity
+from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.links.fabric import NetworkFabric
+from weaklink.harness.drivers.live.links.tcp_relay import Streams, TcpRelay
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.platforms.addresses import run_nft
+from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS, DirectedLink
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.links.connections import SocketAddress
 
 TABLE = "weaklink_container"
 RELAY_MARK = 0x10000000  # The packets of a relay's own connections, which are not redirected.

@@ -20,7 +20,7 @@ from weaklink.apps.compose.containers.nft_rules import RELAY_MARK
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.external_network import run_nft
+from weaklink.harness.drivers.live.platforms.addresses import run_nft
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS
 

@@ -23,8 +23,8 @@ from weaklink.apps.compose.containers.engine import (
 from weaklink.apps.compose.containers.helper import HelperContainer
 from weaklink.apps.compose.containers.project import EngineProject
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED, ControlPipe, ProcessSpec
+from weaklink.harness.drivers.live.platforms.host import KILLED, STOPPED, ControlPipe, ProcessSpec
+from weaklink.harness.drivers.live.processes.control_channel import ControlChannel
 from weaklink.harness.history.node_state import NodeId
 
 EXIT_TIMEOUT_S = 60.0  # A busy engine takes seconds to report an exit.

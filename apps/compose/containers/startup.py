@@ -13,10 +13,10 @@ from weaklink.apps.compose.container_spec import RestartLimits, StartCondition, 
 from weaklink.apps.compose.containers.network import ContainerNetwork
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.external_startup import StartupSequence
-from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.supervisor import RESTART_DELAY_S
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.nodes.supervisor import RESTART_DELAY_S
+from weaklink.harness.drivers.live.platforms.host import Host
+from weaklink.harness.drivers.live.programs.startup import StartupSequence
 from weaklink.harness.history.node_state import NodeId
 
 # Compose does not wait for `service_started`. A start-up race is not what a test should find, so

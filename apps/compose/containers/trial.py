@@ -14,8 +14,8 @@ from weaklink.apps.compose.containers.processes import ContainerProcess
 from weaklink.apps.compose.containers.startup import ContainerStartup, get_exit_status
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.platforms.host import Host
 from weaklink.harness.history.node_state import NodeId
 
 POLL_INTERVAL_S = 0.25

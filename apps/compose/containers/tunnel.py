@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import Struct, msgpack
 
-from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
+from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
 
 WINDOW_BYTES = 1 << 19
 _LENGTH_BYTES = 4

@@ -23,7 +23,7 @@ from weaklink.apps.compose.containers.helper import HelperFactory, make_bind, ma
 from weaklink.apps.compose.containers.helper_connection import CALL_TIMEOUT_S, HelperConnection
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import LOGGER
-from weaklink.harness.drivers.live.hosts.capability_probe import which
+from weaklink.harness.drivers.live.platforms.capability_probe import which
 
 _HELPER_NAME = "project.files"  # No node's name has a dot.
 _COPIED_KINDS = (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK)

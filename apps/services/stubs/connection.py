@@ -6,7 +6,7 @@ import asyncio
 from ssl import SSLContext
 
 from weaklink.apps.intercept.protocols.tls import HANDSHAKE_RECORD, TlsEndpoint
-from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.links.connections import SocketAddress
 
 READ_BYTES = 1 << 16
 

@@ -21,10 +21,10 @@ from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.external_system import LaunchSpec, SimulationSupport
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.faketime import ExternalClocks
-from weaklink.harness.drivers.live.hosts.host import ProcessSpec
-from weaklink.harness.drivers.live.trigger_poller import poll_triggers
+from weaklink.harness.drivers.live.clocks.faketime import ExternalClocks
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.nodes.trigger_poller import poll_triggers
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import ActionResult
 

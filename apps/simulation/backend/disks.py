@@ -11,11 +11,14 @@ from pathlib import Path
 
 from weaklink.apps.simulation.backend.hosts import SimulatedHosts, call_simulator
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
-from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.trigger_poller import FileStats
-from weaklink.harness.drivers.live.working_directories import ChangeStorage, WorkingDirectories
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.nodes.trigger_poller import FileStats
+from weaklink.harness.drivers.live.platforms.host import Host
+from weaklink.harness.drivers.live.programs.working_directories import (
+    ChangeStorage,
+    WorkingDirectories,
+)
 
 
 class SimulatedProgramDisks(ExternalDisks):

@@ -21,14 +21,8 @@ from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.hosts.child_env import (
-    private_home_variables,
-    set_run_variables,
-    start_command,
-)
-from weaklink.harness.drivers.live.hosts.host import (
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.host import (
     KILLED,
     CommandResult,
     ControlPipe,
@@ -36,7 +30,13 @@ from weaklink.harness.drivers.live.hosts.host import (
     LocalCallMixin,
     ProcessSpec,
 )
-from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
+from weaklink.harness.drivers.live.processes.child_env import (
+    private_home_variables,
+    set_run_variables,
+    start_command,
+)
+from weaklink.harness.drivers.live.processes.control_channel import ControlChannel
+from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.runtime.actions import RoleTracker

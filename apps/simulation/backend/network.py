@@ -18,9 +18,9 @@ from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.network.connections import SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.links.connections import SocketAddress
+from weaklink.harness.drivers.live.links.fabric import NetworkFabric
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS, DropLinks, ShapeLinks
 

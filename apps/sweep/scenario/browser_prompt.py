@@ -16,7 +16,7 @@ import msgspec
 from weaklink.apps.services.workload.command_options import INTERACTIVE_COMMAND
 from weaklink.apps.sweep.scenario.interactive import BrowserPort
 from weaklink.apps.sweep.scenario.private_files import create_socket_directory
-from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.drivers.live.links.connections import LOOPBACK
 
 _FIRST_INSTRUCTION = "Open it in a browser, do what you want to test, and then press Enter here."
 _SECOND_INSTRUCTION = (

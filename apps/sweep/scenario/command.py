@@ -31,13 +31,13 @@ from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.client.request_rendering import PLACEHOLDER_PATTERN, render_text
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
-from weaklink.harness.drivers.live.hosts.child_env import (
+from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
+from weaklink.harness.drivers.live.platforms.host import ProcessHandle, ProcessSpec
+from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost
+from weaklink.harness.drivers.live.processes.child_env import (
     child_environment,
     locate_working_directory,
 )
-from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
-from weaklink.harness.drivers.live.hosts.local import LocalHost
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20

@@ -25,7 +25,7 @@ from weaklink.apps.sweep.scenario.private_files import (
 )
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.libc import call_libc
+from weaklink.harness.drivers.live.processes.libc import call_libc
 
 REFUSAL = "Weaklink does not let a scenario's command use Docker or Podman"
 EXPLANATION = (

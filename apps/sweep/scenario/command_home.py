@@ -18,8 +18,8 @@ from typing import NamedTuple
 from weaklink.apps.sweep.scenario.private_files import enter_mount_namespace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.child_env import private_home_variables
-from weaklink.harness.drivers.live.hosts.libc import call_libc
+from weaklink.harness.drivers.live.processes.child_env import private_home_variables
+from weaklink.harness.drivers.live.processes.libc import call_libc
 
 
 class ToolCache(NamedTuple):

@@ -17,8 +17,8 @@ from weaklink.apps.sweep.scenario.gate_exchange import GateUpstream
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.drivers.live.links.connections import LOOPBACK
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.history.node_state import NodeId
 
 _SIOCSIFFLAGS = 0x8914

@@ -23,10 +23,10 @@ from weaklink.apps.sweep.scenario.command import LOG_FILE, CommandExecution, Com
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.external_network import run_nft
-from weaklink.harness.drivers.live.hosts.host import RUNNING, STOPPED
-from weaklink.harness.drivers.live.network import loopback_nat
-from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.links import loopback_nat
+from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.platforms.addresses import run_nft
+from weaklink.harness.drivers.live.platforms.host import RUNNING, STOPPED
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS
 

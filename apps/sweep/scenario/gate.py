@@ -28,7 +28,7 @@ from weaklink.apps.sweep.scenario.gate_exchange import (
 )
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestQueue
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.systems.services.group import ServiceGroup

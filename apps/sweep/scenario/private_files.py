@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import tempfile
 
-from weaklink.harness.drivers.live.hosts.libc import call_libc
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.drivers.live.hosts.unshare import (
+from weaklink.harness.drivers.live.platforms.namespaces.unshare import (
     CLONE_NEWNS,
     MS_REC_SLAVE,
     has_admin_capability,
 )
+from weaklink.harness.drivers.live.processes.libc import call_libc
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 
 # The path of a socket is limited to 103 bytes on macOS, and Chromium adds 46 to its TMPDIR.
 _MAX_SOCKET_PARENT_LENGTH = 35

@@ -1,14 +1,11 @@
 """The live driver, which runs each node as a process with real sockets, files and signals.
 
-A node runs on a `Host`: the local machine, a network namespace, or an SSH host. Each kind of system
-has a `LiveCluster` subclass and a `NodeLauncher`, and one `NodeSupervisor` manages the lifecycle of
-the processes. Before it kills a node that hangs, the driver appends the node's stacks to its log
-(`hosts.stack_dump`).
+`driver.py` executes the interpreter's commands. It sends operations to `client_pool.py`, and the
+nemesis's actions to a cluster.
 
-A clock fault is a write to a file that the node has mapped. An external program reads it through a
-preloaded library, or through its vDSO, which `vdso_clock` redirects before the program's first
-instruction.
-
-Faults that need the cluster's cooperation send a `RunAdminOp`. A bundled system's client performs
-it. For a program, `ClusterAdministrator` calls the adapter, retries, and verifies the effect.
+- `nodes/` has what all clusters share: their members, and the lifecycle of the processes.
+- `state_machines/` and `programs/` have the cluster for each kind of system.
+- `platforms/` says where nodes run, and which addresses they have there.
+- `links/`, `disks/` and `clocks/` have the back ends that inject each kind of fault.
+- `processes/` and `native/` support these: process trees, control pipes and the C libraries.
 """

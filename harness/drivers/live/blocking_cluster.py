@@ -17,11 +17,14 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig, InvokeCommand
-from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
-from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.processes.child_runtime import (
+    ensure_run_directory,
+    temporary_event_loop,
+)
+from weaklink.harness.drivers.live.programs.adapter_calls import find_fatal_error
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, invoke
 from weaklink.nemesis.actions import Action, ActionResult, ClusterView

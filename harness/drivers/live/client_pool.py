@@ -40,7 +40,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.drivers.live.adapter_calls import check_return_type
 from weaklink.harness.drivers.live.capture.writer import (
     COMPLETE,
     DISCARD,
@@ -50,13 +49,14 @@ from weaklink.harness.drivers.live.capture.writer import (
     TIMER,
     CaptureWriter,
 )
-from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock, NamedTimers
-from weaklink.harness.drivers.live.network.connections import (
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import MonotonicClock, NamedTimers
+from weaklink.harness.drivers.live.links.connections import (
     FrameCodec,
     ReconnectingStream,
     SocketAddress,
 )
-from weaklink.harness.drivers.live.stdio_cluster import StdioCluster, StdioConnection
+from weaklink.harness.drivers.live.programs.adapter_calls import check_return_type
+from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster, StdioConnection
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import CLIENT_DIED, INFO, Op, fail
 

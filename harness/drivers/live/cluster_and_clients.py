@@ -16,13 +16,13 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
-from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
-from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
+from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
+from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster
+from weaklink.harness.drivers.live.state_machines.cluster import StateMachineCluster
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.actions import (
     CLIENTS,
@@ -46,7 +46,7 @@ from weaklink.nemesis.runtime.actions import (
 )
 
 if TYPE_CHECKING:
-    from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+    from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 
 
 class LiveEnvironment:

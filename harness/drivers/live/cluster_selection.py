@@ -8,9 +8,9 @@ from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.drivers.live.cluster import LiveCluster
-from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
-from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
+from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
+from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster
+from weaklink.harness.drivers.live.state_machines.cluster import StateMachineCluster
 
 
 class ClusterSelector(Protocol):
@@ -25,7 +25,7 @@ CLUSTER_SELECTORS = ExtensionPoint[type[ClusterSelector]]("CLUSTER_SELECTORS")
 
 
 def _select_external_cluster(config: DriverConfig) -> type[LiveCluster]:
-    from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+    from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 
     for selector in CLUSTER_SELECTORS.values():
         if cluster_class := selector().select_cluster_class(config):

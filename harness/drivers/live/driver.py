@@ -42,15 +42,18 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.adapter_calls import find_fatal_error
-from weaklink.harness.drivers.live.adapter_tasks import AdapterTaskMonitor
-from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
-from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.cpu_load import CpuLoadMeter
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.processes.child_runtime import (
+    ensure_run_directory,
+    temporary_event_loop,
+)
+from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.programs.adapter_calls import find_fatal_error
+from weaklink.harness.drivers.live.programs.adapter_tasks import AdapterTaskMonitor
 from weaklink.harness.history.op import TRACE_F, Op, observation
 from weaklink.nemesis.actions import PROCESS_ACTIONS, Action, StartNode
 from weaklink.nemesis.runtime.chain_guard import make_data_guard
@@ -412,7 +415,7 @@ def _run_in_thread(
     """Execute a run in a new thread, until it finishes or a stop signal arrives.
 
     A separate thread is needed because it may permanently enter another network namespace (see
-    hosts/unshare.py). If `isolated_dir` is the run's directory, the thread also gets private shared
+    unshare.py). If `isolated_dir` is the run's directory, the thread also gets private shared
     memory and mounts.
     """
     task = loop.create_task(run.execute())

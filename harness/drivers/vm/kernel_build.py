@@ -22,8 +22,8 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.install_hints import apt_install_command
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.drivers.live.hosts.local import ReaperProcess
-from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
+from weaklink.harness.drivers.live.platforms.local.hosts import ReaperProcess
+from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE
 from weaklink.harness.drivers.vm import linux_source
 from weaklink.harness.packages.installation import Installation
 

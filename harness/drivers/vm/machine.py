@@ -25,7 +25,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.sizes import format_size
-from weaklink.harness.drivers.live.hosts.libc import call_libc
+from weaklink.harness.drivers.live.processes.libc import call_libc
 from weaklink.harness.drivers.vm import protocol
 from weaklink.harness.drivers.vm.inputs import FileServer, FileSource
 from weaklink.harness.drivers.vm.protocol import GuestMessage, KernelRequest, RequestKind

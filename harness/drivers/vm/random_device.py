@@ -11,7 +11,7 @@ import posixpath
 import struct
 from contextlib import suppress
 
-from weaklink.harness.drivers.live.vdso_clock import ELF64_MAGIC, find_symbol_offset
+from weaklink.harness.drivers.live.clocks.vdso_clock import ELF64_MAGIC, find_symbol_offset
 
 # std::random_device::_M_getval(), which operator() calls.
 _FUNCTION_NAME = "_ZNSt13random_device9_M_getvalEv"

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.drivers.live.hosts.host import NativeProcess, ProcessHandle
-from weaklink.harness.drivers.live.hosts.process_tree import list_tree
+from weaklink.harness.drivers.live.platforms.host import NativeProcess, ProcessHandle
+from weaklink.harness.drivers.live.processes.process_tree import list_tree
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import ActionResult, StallAction, StallThreads
 

@@ -83,7 +83,7 @@ def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
 
 def _explain_no_clock_faults(plan: Plan, fault: ComponentSpec, system: ExternalSystem) -> str:
     """Return why the clock of one of a fault's targets cannot be changed, or "" if all can."""
-    from weaklink.harness.drivers.live.faketime import explain_fixed_clock
+    from weaklink.harness.drivers.live.clocks.faketime import explain_fixed_clock
     from weaklink.nemesis.faults.target import find_representative_nodes
 
     if BumpClock in system.capabilities.unsupported_actions:  # `check_fault` reports that.

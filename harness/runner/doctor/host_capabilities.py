@@ -1,7 +1,7 @@
 """Determine from probe results which drivers, faults and databases a host supports.
 
 Each unavailable feature comes with installation hints. The probes themselves are in
-`harness.drivers.live.hosts.capability_probe`.
+`harness.drivers.live.platforms.capability_probe`.
 """
 
 from __future__ import annotations

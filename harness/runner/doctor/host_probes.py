@@ -14,17 +14,17 @@ from msgspec import Struct
 
 from weaklink.harness.base import kernels
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.disks import fuse
-from weaklink.harness.drivers.live.hosts.capability_probe import (
+from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.platforms.capability_probe import (
     PROBES,
     probe_feature,
     probe_host,
     search_path,
 )
-from weaklink.harness.drivers.live.hosts.local import RunReaper
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
+from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner.building.libraries import require_ssh_libraries
 from weaklink.harness.runner.doctor import host_capabilities
@@ -148,7 +148,7 @@ async def _probe_over_ssh(
 ) -> Mapping[str, list[str]]:
     """Start a temporary Weaklink agent on a remote host, and run `probe_host` there."""
     require_ssh_libraries()
-    from weaklink.harness.drivers.live.hosts.ssh import SshHosts
+    from weaklink.harness.drivers.live.platforms.ssh.hosts import SshHosts
 
     failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     reaper = RunReaper()

@@ -36,8 +36,8 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.drivers.live.hosts import code_archive
-from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory, unpack_archive
+from weaklink.harness.drivers.live.platforms.ssh import code_archive
+from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory, unpack_archive
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.system_config import effective_traits
 from weaklink.harness.runner.executors.process_pool import (

@@ -27,7 +27,7 @@ from weaklink.harness.base.log import (
     set_quiet,
 )
 from weaklink.harness.base.project_imports import make_import_variables
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.packages.client_libraries import LibraryConflictError
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.runner.executors.process_pool import serve_tasks
 from weaklink.harness.store.run_directory import update_symlink
 

@@ -17,8 +17,8 @@ from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import DriverResult, select_options
 from weaklink.harness.drivers.live.disks import fuse
-from weaklink.harness.drivers.live.hosts.child_env import INHERITED_VARIABLES
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.processes.child_env import INHERITED_VARIABLES
 from weaklink.harness.drivers.vm.inputs import HostFiles
 from weaklink.harness.drivers.vm.kernel_cache import ensure_kernel
 from weaklink.harness.drivers.vm.machine import (

@@ -15,7 +15,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import STATUS_LABELS
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.drivers.vm.inputs import is_changed_on_host
 from weaklink.harness.drivers.vm.kernel_cache import find_kernel
 from weaklink.harness.drivers.vm.recording import (

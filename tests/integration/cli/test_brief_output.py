@@ -110,7 +110,7 @@ def test_list_fits_on_two_screens(capsys: Output) -> None:
 def test_missing_server_and_library_are_named_with_their_installation(
     command: str, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    probe = "weaklink.harness.drivers.live.hosts.capability_probe.is_installed"
+    probe = "weaklink.harness.drivers.live.platforms.capability_probe.is_installed"
     monkeypatch.setattr(probe, lambda name: name != "redis-server")
     monkeypatch.setitem(sys.modules, "redis", None)
     assert main([command, "redis-synced"]) == 0

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
-from weaklink.harness.drivers.live.hosts.code_archive import build_agent_archives
+from weaklink.harness.drivers.live.platforms.ssh.code_archive import build_agent_archives
 from weaklink.harness.history.history import History
 from weaklink.harness.runner.building import seeded_bugs
 from weaklink.harness.runner.building.build import load_plan

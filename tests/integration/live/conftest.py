@@ -12,7 +12,7 @@ from contextlib import suppress
 import pytest
 
 from tests.support.live.leaked_processes import find_processes
-from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
+from weaklink.harness.drivers.live.platforms.local.hosts import RUN_TOKEN_VARIABLE
 
 
 @pytest.fixture

@@ -17,10 +17,10 @@ from pathlib import Path
 import msgspec
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.drivers.live.hosts.capability_probe import IPTABLES_MANGLE
-from weaklink.harness.drivers.live.network import nfqueue_main
-from weaklink.harness.drivers.live.network.tc_nft_commands import INBOUND, PacketMatch
-from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.links import nfqueue_main
+from weaklink.harness.drivers.live.links.tc_nft_commands import INBOUND, PacketMatch
+from weaklink.harness.drivers.live.platforms.capability_probe import IPTABLES_MANGLE
+from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
 from weaklink.nemesis.actions import HealLinks, ShapeLinks
 
 SOURCE = "127.0.0.2"

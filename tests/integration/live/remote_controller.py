@@ -9,9 +9,9 @@ import asyncio
 import sys
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts import code_archive
-from weaklink.harness.drivers.live.hosts.host import ProcessSpec
-from weaklink.harness.drivers.live.hosts.ssh import SshHost
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
+from weaklink.harness.drivers.live.platforms.ssh import code_archive
+from weaklink.harness.drivers.live.platforms.ssh.hosts import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.host import KILLED, ProcessSpec
-from weaklink.harness.drivers.live.hosts.ssh import SshHost
+from weaklink.harness.drivers.live.platforms.host import KILLED, ProcessSpec
+from weaklink.harness.drivers.live.platforms.ssh.hosts import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 pytestmark = pytest.mark.live
@@ -55,7 +55,7 @@ class LocalAgentHost(SshHost):
     """An SshHost that runs its agent locally, without logging in."""
 
     def _open_channel(self, archives: Any) -> Any:
-        agent = "weaklink.harness.drivers.live.hosts.remote_agent"
+        agent = "weaklink.harness.drivers.live.platforms.ssh.remote_agent"
         return PipeChannel([sys.executable, "-P", "-m", agent, self.name, self._remote_directory])
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.drivers.live import clocks_and_timers
+from weaklink.harness.drivers.live.clocks import clocks_and_timers
 
 
 class FakeSystemClocks:

@@ -18,9 +18,9 @@ from tests.support.conformance.driver_conformance import get_view, poll_until
 from tests.support.conformance.scenario import GetView, InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
+from weaklink.harness.drivers.live.links.proxy_fabric import ProxyFabric
+from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
 from weaklink.nemesis.actions import KillNode, PauseNode, ResumeNode, StartNode, WipeNode
 
 pytestmark = pytest.mark.live
@@ -40,7 +40,8 @@ class System(EchoSystem):
 # Prints the top-level packages imported by the node and proxy entry points and the bundled systems.
 LIST_IMPORTS_SCRIPT = """
 import sys
-import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
+import weaklink.harness.drivers.live.state_machines.node_main
+import weaklink.harness.drivers.live.links.proxy_main
 from weaklink.harness.runner.building.components import build_system
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.systems import REGISTRY
@@ -68,7 +69,7 @@ def find_node_pid(name: str, run_dir: Path) -> int:
             log = os.readlink(entry / "fd" / "2")
         except OSError:
             continue
-        if b"weaklink.harness.drivers.live.node_main" in argv and log == str(
+        if b"weaklink.harness.drivers.live.state_machines.node_main" in argv and log == str(
             run_dir / name / "node.log"
         ):
             return int(entry.name)

@@ -40,11 +40,12 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.drivers.live import backend_selection, external_cluster
-from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
-from weaklink.harness.drivers.live.cluster import LiveCluster
-from weaklink.harness.drivers.live.hosts import local_network
-from weaklink.harness.drivers.live.port_reservation import PortReservation
+from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
+from weaklink.harness.drivers.live.platforms import backend_selection
+from weaklink.harness.drivers.live.platforms.local import addresses as local_network
+from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
+from weaklink.harness.drivers.live.programs import cluster as external_cluster
+from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures
 from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build
@@ -258,7 +259,7 @@ def test_startup_timeout_reports_readiness_exception(
 
     # The adapter is asked only once the server listens, which may take longer than the timeout.
     monkeypatch.setattr(
-        "weaklink.harness.drivers.live.external_probes._accepts_connections", accept
+        "weaklink.harness.drivers.live.programs.probes._accepts_connections", accept
     )
     patch_adapter(monkeypatch, ready=ready, node_settings=NodeSettings(startup_timeout_s=0.5))
     with pytest.raises(

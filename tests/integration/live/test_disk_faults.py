@@ -18,7 +18,10 @@ from tests.support.conformance.driver_conformance import (
 from tests.support.conformance.scenario import RunOp, WaitFor
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.clocks_and_timers import SkewedNodeClock, write_clock_fault
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import (
+    SkewedNodeClock,
+    write_clock_fault,
+)
 from weaklink.harness.drivers.live.disks.wal import (
     DISK_CONTROL_FILE,
     DISK_FULL_EXIT_CODE,

@@ -14,14 +14,14 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live import vdso_clock
-from weaklink.harness.drivers.live.clocks_and_timers import write_clock_fault
-from weaklink.harness.drivers.live.faketime import (
+from weaklink.harness.drivers.live.clocks import vdso_clock
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import write_clock_fault
+from weaklink.harness.drivers.live.clocks.faketime import (
     explain_fixed_clock,
     prepare_faketime,
     read_clock_stats,
 )
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native.native_build import ensure_built
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
@@ -172,9 +172,11 @@ def test_missing_compiler_error_has_install_hint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
     monkeypatch.setattr(
-        "weaklink.harness.drivers.live.c_sources.find_prebuilt_shim", lambda _: None
+        "weaklink.harness.drivers.live.native.native_build.which", lambda name: None
+    )
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.live.native.c_sources.find_prebuilt_shim", lambda _: None
     )
     with pytest.raises(
         InfrastructureError, match=r"faketime\.c needs a C compiler: apt-get install gcc"

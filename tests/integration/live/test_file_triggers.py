@@ -21,8 +21,8 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live import file_watcher
 from weaklink.harness.drivers.live.disks import file_calls, fuse, seccomp
+from weaklink.harness.drivers.live.nodes import file_watcher
 from weaklink.harness.history.history import History
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan

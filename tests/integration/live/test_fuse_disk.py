@@ -18,7 +18,6 @@ import pytest
 
 from tests.support.fuse_mount import FuseDiskMount, write
 from weaklink.harness.base.file_names import SYNCED_DIR
-from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.disks.wal import (
@@ -27,10 +26,11 @@ from weaklink.harness.drivers.live.disks.wal import (
     set_disk_full,
     set_sync_delay,
 )
-from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
-from weaklink.harness.drivers.live.hosts.process_tree import freeze_process, kill_trees
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.shared_int_array import read_slots
+from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, RunReaper
+from weaklink.harness.drivers.live.processes.process_tree import freeze_process, kill_trees
+from weaklink.harness.drivers.live.processes.shared_int_array import read_slots
 from weaklink.nemesis.actions import PowerFailure
 
 pytestmark = pytest.mark.needs("disk faults (databases)")

@@ -13,9 +13,8 @@ from typing import Any
 import pytest
 from echo_system import EchoNumber, EchoSystem
 
-from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
-from weaklink.harness.drivers.live.network import connections
-from weaklink.harness.drivers.live.network.connections import (
+from weaklink.harness.drivers.live.links import connections
+from weaklink.harness.drivers.live.links.connections import (
     LOOPBACK,
     MAX_UNAUTHENTICATED,
     AuthenticatingListener,
@@ -23,6 +22,7 @@ from weaklink.harness.drivers.live.network.connections import (
     FramedConnection,
     connect_authenticated,
 )
+from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 
 # Listeners normally live as long as their process, so these tests close the loop with ports open.
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")

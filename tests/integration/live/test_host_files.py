@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.host_files import read_tail
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.host_files import read_tail
 
 
 def test_log_tail_contains_complete_last_lines(tmp_path: Path) -> None:

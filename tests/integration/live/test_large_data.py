@@ -10,7 +10,7 @@ import pytest
 from tests.support.conformance.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.harness.base.durations import MS
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.network.connections import MAX_FRAME_BYTES
+from weaklink.harness.drivers.live.links.connections import MAX_FRAME_BYTES
 from weaklink.nemesis.actions import KillNode, StartNode
 
 VALUE_SIZE = 900_000

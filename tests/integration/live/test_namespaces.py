@@ -44,8 +44,8 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.hosts import capability_probe
-from weaklink.harness.drivers.live.hosts.capability_probe import which
+from weaklink.harness.drivers.live.platforms import capability_probe
+from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions

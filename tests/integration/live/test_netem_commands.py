@@ -6,8 +6,8 @@ import json
 
 from tests.support.conformance.driver_conformance import N1_TO_N2
 from weaklink.harness.base.durations import MS
-from weaklink.harness.drivers.live.network import tc_nft_commands
-from weaklink.harness.drivers.live.network.tc_nft_commands import (
+from weaklink.harness.drivers.live.links import tc_nft_commands
+from weaklink.harness.drivers.live.links.tc_nft_commands import (
     INBOUND,
     OUTBOUND,
     NetemCounters,

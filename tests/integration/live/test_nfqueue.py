@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.drivers.live.hosts.capability_probe import search_path
+from weaklink.harness.drivers.live.platforms.capability_probe import search_path
 
 pytestmark = [
     pytest.mark.live,

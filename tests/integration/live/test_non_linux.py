@@ -16,12 +16,15 @@ import psutil
 import pytest
 
 from tests.support.paths import NON_LINUX, ROOT
-from weaklink.harness.drivers.live.hosts.host import ProcessSpec
-from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
-from weaklink.harness.drivers.live.network.connections import LOOPBACK
-from weaklink.harness.drivers.live.network.tcp_relay import TcpRelay
-from weaklink.harness.drivers.live.open_file_limit import USUAL_LIMIT, ensure_open_file_limit
-from weaklink.harness.drivers.live.port_reservation import PortPlaceholder
+from weaklink.harness.drivers.live.links.connections import LOOPBACK
+from weaklink.harness.drivers.live.links.tcp_relay import TcpRelay
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
+from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, RunReaper
+from weaklink.harness.drivers.live.platforms.port_reservation import PortPlaceholder
+from weaklink.harness.drivers.live.processes.open_file_limit import (
+    USUAL_LIMIT,
+    ensure_open_file_limit,
+)
 
 START_DAEMON = """
 import subprocess, sys

@@ -19,8 +19,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.network.connections import FrameCodec
-from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
+from weaklink.harness.drivers.live.links.connections import FrameCodec
+from weaklink.harness.drivers.live.links.proxy_fabric import ProxyFabric
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.store.run_directory import RunDirectory
 from weaklink.systems.toy import ToyMessage, ToyRequest

@@ -28,7 +28,7 @@ from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ss
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.drivers.live.network import nftables_fabric
+from weaklink.harness.drivers.live.links import nftables_fabric
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import CLIENTS, DropLinks, HealLinks, ShapeLinks
 

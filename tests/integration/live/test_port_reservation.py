@@ -13,8 +13,8 @@ from contextlib import contextmanager
 import pytest
 
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.faketime import add_reuseport_preload
-from weaklink.harness.drivers.live.port_reservation import (
+from weaklink.harness.drivers.live.clocks.faketime import add_reuseport_preload
+from weaklink.harness.drivers.live.platforms.port_reservation import (
     PortReservation,
     describe_port_conflict,
     query_listening_ports,

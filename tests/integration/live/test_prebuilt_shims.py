@@ -12,8 +12,8 @@ import pytest
 
 import weaklink
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live import c_sources, native_build
-from weaklink.harness.drivers.live.hosts import capability_probe
+from weaklink.harness.drivers.live.native import c_sources, native_build
+from weaklink.harness.drivers.live.platforms import capability_probe
 
 pytestmark = pytest.mark.skipif(not c_sources.glibc_version(), reason="needs Linux with glibc")
 needs_cc = pytest.mark.skipif(

@@ -13,8 +13,8 @@ import pytest
 
 from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
 from tests.support.paths import ROOT
-from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ProcessSpec
-from weaklink.harness.drivers.live.hosts.local import LocalHost, LocalProcess, RunReaper
+from weaklink.harness.drivers.live.platforms.host import KILLED, RUNNING, STOPPED, ProcessSpec
+from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, LocalProcess, RunReaper
 
 pytestmark = [
     pytest.mark.live,

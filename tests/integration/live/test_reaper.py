@@ -21,7 +21,7 @@ pytestmark = [
 
 KILLED_CONTROLLER_SCRIPT = """
 import os, signal, subprocess, sys, time
-from weaklink.harness.drivers.live.hosts.local import RunReaper
+from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
 reaper = RunReaper()
 sleeper = subprocess.Popen(
     ["sleep", "60"], env=reaper.environment, start_new_session=True  # Outside pytest's session.
@@ -60,8 +60,8 @@ def test_reaper_kills_processes_and_runs_cleanups_in_reverse_order(
 KILLED_DURING_START_SCRIPT = """
 import asyncio, os, signal, subprocess, sys, time
 from pathlib import Path
-from weaklink.harness.drivers.live.hosts.host import ProcessSpec
-from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
+from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, RunReaper
 
 def die_after_exec(*args, **options):
     popen(*args, **options)
@@ -90,7 +90,7 @@ asyncio.run(host.start(spec))
 # As in simulation, the child inherits no marked file. It stops for good before it calls exec.
 KILLED_BEFORE_EXEC_SCRIPT = """
 import os, signal, subprocess, time
-from weaklink.harness.drivers.live.hosts.local import ReaperProcess
+from weaklink.harness.drivers.live.platforms.local.hosts import ReaperProcess
 
 def prepare():
     os.kill(os.getppid(), signal.SIGKILL)

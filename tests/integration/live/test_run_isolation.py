@@ -19,8 +19,8 @@ import yaml
 
 from tests.support.builders.programs import REGISTER_CLIENT
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_INTERRUPTED, EXIT_OK, EXIT_USAGE
-from weaklink.harness.drivers.live.hosts import shared_memory
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.processes import shared_memory
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 
 WEAKLINK_WITH_PLOTS = (sys.executable, "-m", "weaklink.harness.cli.main")
 # Plotting a live run takes more CPU time than the run itself.

@@ -18,9 +18,9 @@ from tests.support.live.ssh_servers import (
 )
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.ssh_auth import log_in
-from weaklink.harness.drivers.live.hosts.ssh_config import resolve_host_config
-from weaklink.harness.drivers.live.hosts.ssh_known_hosts import (
+from weaklink.harness.drivers.live.platforms.ssh.auth import log_in
+from weaklink.harness.drivers.live.platforms.ssh.config import resolve_host_config
+from weaklink.harness.drivers.live.platforms.ssh.known_hosts import (
     HostKeyStatus,
     SshPublicKey,
     find_known_keys,

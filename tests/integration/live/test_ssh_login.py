@@ -22,8 +22,8 @@ from tests.support.live.ssh_servers import (
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli import main
-from weaklink.harness.drivers.live.hosts import code_archive
-from weaklink.harness.drivers.live.hosts.ssh import SshHost
+from weaklink.harness.drivers.live.platforms.ssh import code_archive
+from weaklink.harness.drivers.live.platforms.ssh.hosts import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 pytestmark = [

@@ -17,9 +17,9 @@ import pytest
 from tests.support.builders.programs import REGISTER_CLIENT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.drivers.live.external_launcher import RUN_AS_NOBODY_PREFIX
-from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.platforms.capability_probe import which
+from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.programs.launcher import RUN_AS_NOBODY_PREFIX
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

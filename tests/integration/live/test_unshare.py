@@ -13,17 +13,17 @@ pytestmark = pytest.mark.linux
 
 ACQUIRE_CAPABILITIES_SCRIPT = """
 import ctypes, os, sys
-from weaklink.harness.drivers.live.hosts import ssh_bootstrap
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.ssh import bootstrap
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 if os.geteuid() == 0:
     os.setgid(12345)
     os.setuid(12345)
     ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # Restore PR_SET_DUMPABLE, which setuid clears.
 if sys.argv[1] == "refused":
     ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)  # unshare() succeeds, but writing the ID maps fails.
-before = os.getuid(), os.getgid(), ssh_bootstrap.cache_directory()
+before = os.getuid(), os.getgid(), bootstrap.cache_directory()
 unshare.enter_user_namespace()
-assert (os.getuid(), os.getgid(), ssh_bootstrap.cache_directory()) == before
+assert (os.getuid(), os.getgid(), bootstrap.cache_directory()) == before
 assert sys.argv[1] == "given" or not unshare.has_admin_capability()
 """
 

@@ -13,16 +13,18 @@ from unittest.mock import Mock
 import pytest
 
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.drivers.live.hosts import code_archive, ssh_upload
+from weaklink.harness.drivers.live.platforms.ssh import code_archive, upload as ssh_upload
 from weaklink.systems import REGISTRY
 
 BUILD_SYSTEMS_SCRIPT = """
 import sys
-import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
-import weaklink.harness.drivers.live.hosts.remote_agent
-from weaklink.harness.drivers.live import faketime, host_files, port_reservation
+import weaklink.harness.drivers.live.state_machines.node_main
+import weaklink.harness.drivers.live.links.proxy_main
+import weaklink.harness.drivers.live.platforms.ssh.remote_agent
+from weaklink.harness.drivers.live.clocks import faketime
+from weaklink.harness.drivers.live.platforms import capability_probe, host_files, port_reservation
 from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp
-from weaklink.harness.drivers.live.hosts import capability_probe, ssh_nat
+from weaklink.harness.drivers.live.platforms.ssh import nat
 from weaklink.harness.runner.building import components
 from weaklink.harness.contracts.driver import SystemSpec
 for system in sys.argv[1:]:

@@ -17,14 +17,18 @@ from random import Random
 import pytest
 
 from weaklink.harness.base.durations import HOUR, MS, SECOND
-from weaklink.harness.drivers.live import vdso_clock
-from weaklink.harness.drivers.live.clocks_and_timers import write_clock_fault
-from weaklink.harness.drivers.live.faketime import (
+from weaklink.harness.drivers.live.clocks import vdso_clock
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import write_clock_fault
+from weaklink.harness.drivers.live.clocks.faketime import (
     explain_unreached_process,
     prepare_faketime,
     read_clock_stats,
 )
-from weaklink.harness.drivers.live.hosts.process_tree import kill_trees, resume_trees, stop_trees
+from weaklink.harness.drivers.live.processes.process_tree import (
+    kill_trees,
+    resume_trees,
+    stop_trees,
+)
 
 pytestmark = [
     pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler"),

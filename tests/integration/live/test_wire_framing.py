@@ -13,7 +13,7 @@ from hypothesis import given, strategies as st
 from tests.support.corrupt_input import corrupt_bytes
 from tests.support.seeds import Seeds
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.network.connections import FrameCodec, scan_frames, split_frames
+from weaklink.harness.drivers.live.links.connections import FrameCodec, scan_frames, split_frames
 
 MESSAGES = st.one_of(
     st.builds(EchoNumber, st.integers(0, 2**40)),

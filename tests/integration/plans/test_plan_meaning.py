@@ -431,7 +431,7 @@ def test_clock_fault_is_refused_only_for_a_go_program_on_a_host_that_cannot_trac
     workload = {"name": "register", "service": "api"}
     keys: dict[str, Any] = {"system": system, "workload": workload, "driver": "live"}
 
-    explain_unavailable = "weaklink.harness.drivers.live.vdso_clock.explain_unavailable"
+    explain_unavailable = "weaklink.harness.drivers.live.clocks.vdso_clock.explain_unavailable"
     monkeypatch.setattr(explain_unavailable, lambda: "")
     make_plan("fault: bump-clock, targets: store", **keys)
     monkeypatch.setattr(explain_unavailable, lambda: "that needs ptrace")

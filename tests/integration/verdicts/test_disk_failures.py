@@ -10,7 +10,7 @@ import pytest
 
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.drivers.live.disks import io_errors
-from weaklink.harness.drivers.live.external_probes import ReadinessProbe
+from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

@@ -23,14 +23,14 @@ from echo_system import EchoReply, EchoRequest, EchoSystem
 
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.drivers.live import control_channel
-from weaklink.harness.drivers.live.network.connections import (
+from weaklink.harness.drivers.live.links.connections import (
     LOOPBACK,
     FrameCodec,
     FramedConnection,
     connect_authenticated,
 )
-from weaklink.harness.drivers.live.node_main import NodeRuntime
+from weaklink.harness.drivers.live.processes import control_channel
+from weaklink.harness.drivers.live.state_machines.node_main import NodeRuntime
 
 SECRET = b"of this run"
 MARKER_ID = -1  # Of a reply that answers no request.

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import pytest
 
-from weaklink.harness.drivers.live.external_launcher import RUN_AS_NOBODY_PREFIX
-from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.platforms.capability_probe import which
+from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.programs.launcher import RUN_AS_NOBODY_PREFIX
 
 
 class SqlServer(NamedTuple):

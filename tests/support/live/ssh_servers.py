@@ -158,7 +158,7 @@ class SshTestServers:
         """Send SIGKILL to a host's SSH server and sessions, its agent, or both."""
         for pid, argv in self._list_processes(i).items():
             if (server and is_sshd(argv)) or (
-                agent and b"weaklink.harness.drivers.live.hosts.remote_agent" in argv
+                agent and b"weaklink.harness.drivers.live.platforms.ssh.remote_agent" in argv
             ):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.port_reservation import PortReservation
+from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
 from weaklink.systems.databases.zookeeper.server import _server_id
 
 

@@ -1,7 +1,7 @@
 """Simulated clocks and randomness.
 
 Times are nanoseconds since the start of the simulation. The wall clock adds the setting `wall`, and
-the offset in the node's clock control file, as on a live node (harness/drivers/live/faketime.py).
+the offset in the node's clock control file, as on a live node (drivers/live/clocks/faketime.py).
 
 With the libc shim (native/libc_shim.c), every clock in the process reads one variable, including
 those of C code. Without it, only the clocks of Python's modules are replaced, and extensions that

@@ -25,7 +25,7 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     quote_identifier,
 )
 from weaklink.apps.sweep.sqlite_files import SqliteFinder, copy_database
-from weaklink.harness.drivers.live.hosts.child_env import child_environment
+from weaklink.harness.drivers.live.processes.child_env import child_environment
 
 _LIST_TABLES = """
 select name from sqlite_master where type = 'table' and name not glob 'sqlite_*' order by 1

@@ -12,7 +12,7 @@ from weaklink.apps.sweep.scenario.stores.discovery import StoreInventory
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 from weaklink.apps.sweep.scenario.stores.redis import RedisReader
 from weaklink.apps.sweep.session_spec import FILES_TABLE, StoreCoverage
-from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.platforms.host import HostGroup
 
 
 class DataCheckpoint(NamedTuple):

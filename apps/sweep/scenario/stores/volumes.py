@@ -14,7 +14,7 @@ from weaklink.apps.compose.containers.project import EngineProject
 from weaklink.apps.compose.servers import is_database_program
 from weaklink.apps.sweep.sqlite_files import FILE_SUFFIXES
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.history.node_state import NodeId
 
 

@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cluster.protocol import ClusterSetup
 from weaklink.harness.cluster.session import build_config
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.nemesis.actions import CLIENTS
 

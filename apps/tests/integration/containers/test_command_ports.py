@@ -22,7 +22,7 @@ assert redis.Redis(port=6380).ping()
 httpx.get("http://localhost:8123/").raise_for_status()
 """
 SESSION = """
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 unshare.enter_user_namespace()
 import pathlib, socket, sys
 from apps.tests.support.scenario_runs import run_session, send_all

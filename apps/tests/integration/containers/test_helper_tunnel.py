@@ -27,8 +27,8 @@ from weaklink.apps.compose.containers.helper_connection import HelperConnection
 from weaklink.apps.compose.containers.helper_image import read_build_context
 from weaklink.apps.compose.containers.holder_sockets import TunneledSockets
 from weaklink.apps.compose.containers.workspace import FileUploader
-from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
-from weaklink.harness.drivers.live.network.tunnel_end import NO_LINGER
+from weaklink.harness.drivers.live.links.tunnel_end import NO_LINGER
+from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 
 pytestmark = pytest.mark.live
 ANY_PORT = ("127.0.0.1", 0)

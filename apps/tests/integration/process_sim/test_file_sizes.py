@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.apps.simulation.file_sizes import FileSizeTracker
-from weaklink.harness.drivers.live.hosts.libc import LIBC
+from weaklink.harness.drivers.live.processes.libc import LIBC
 
 
 @pytest.mark.parametrize("failing_call", [None, "inotify_init1", "inotify_add_watch"])

@@ -17,7 +17,7 @@ from weaklink.apps.simulation.native_server import SERVER_SHIM
 from weaklink.apps.simulation.path_tracing import PathState
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.drivers.live.disks import seccomp
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native.native_build import ensure_built
 
 pytestmark = pytest.mark.needs("simulated C code and databases")
 

@@ -85,9 +85,11 @@ def test_without_compiler_python_clocks_are_simulated_and_gap_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
     monkeypatch.setattr(
-        "weaklink.harness.drivers.live.c_sources.find_prebuilt_shim", lambda _: None
+        "weaklink.harness.drivers.live.native.native_build.which", lambda name: None
+    )
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.live.native.c_sources.find_prebuilt_shim", lambda _: None
     )
     world = ProcessSimulator(1, [])
     world.close()

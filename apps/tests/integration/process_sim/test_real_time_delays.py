@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from apps.tests.support.simulated_program import run_on_simulated_host
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native.native_build import ensure_built
 
 pytestmark = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"

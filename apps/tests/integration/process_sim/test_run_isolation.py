@@ -32,8 +32,8 @@ from tests.integration.live.test_run_isolation import (
 )
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 
 # The tests of the core have the same live runs, but without operations and properties.
 DRIVERS = ("sim", pytest.param("live", marks=NIGHT_ONLY))

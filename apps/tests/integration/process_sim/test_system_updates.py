@@ -12,8 +12,8 @@ import pytest
 from apps.tests.support.simulated_program import run_on_simulated_host
 from weaklink.apps.codes import AppErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live import c_sources
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native import c_sources
+from weaklink.harness.drivers.live.native.native_build import ensure_built
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"

@@ -23,7 +23,7 @@ from apps.tests.support.tcp.sequences import (
     generate_sequence,
 )
 from apps.tests.support.tcp.simulated import observe_simulation
-from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
+from weaklink.harness.drivers.live.platforms.namespaces.hosts import IPV4_SYSCTL_DIR
 from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 
 RECORDING = DATA / "tcp_observations.jsonl"  # One line for each seed.

@@ -16,7 +16,7 @@ import redis
 
 from apps.tests.support.conversations import ErrorChooser, Transcript, decoding_proxy
 from weaklink.apps.intercept.protocols.redis_commands import READS, WRITES
-from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("system: redis")]
 Sender = Callable[[int, str], Any]

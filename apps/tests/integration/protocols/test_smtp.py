@@ -12,7 +12,7 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import Envelope
 
 from apps.tests.support.conversations import Transcript, decoding_proxy
-from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
 
 pytestmark = pytest.mark.real
 

@@ -15,7 +15,7 @@ import trustme
 from apps.tests.support.scenario_runs import GATE_APP, list_errors, run_session, send_all
 from weaklink.apps.sweep.scenario import command
 from weaklink.apps.sweep.scenario.ports import HeldRequest, ScenarioClient, ScriptExecution
-from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

@@ -21,7 +21,7 @@ from weaklink.apps.sweep.scheduler import CaseScheduler
 from weaklink.apps.sweep.sweep_cases import SweepCase, list_cases
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
-from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
+from weaklink.harness.drivers.live.platforms.namespaces.hosts import loopback_nat_unavailable_reason
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 

@@ -22,8 +22,8 @@ from apps.tests.support.tcp.sequences import (
     generate_sequence,
 )
 from tests.support.paths import ROOT
-from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
+from weaklink.harness.drivers.live.platforms.capability_probe import which
+from weaklink.harness.drivers.live.platforms.namespaces.hosts import IPV4_SYSCTL_DIR
 from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 
 FIRST_PORT = 2000

@@ -28,9 +28,9 @@ from weaklink.harness.drivers.live.disks import seccomp
 from weaklink.harness.drivers.live.disks.directory_log import undo_unsynced_changes
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss, restore_directory
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
-from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.drivers.live.hosts.slow_calls import slow_call
-from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.platforms.capability_probe import which
+from weaklink.harness.drivers.live.platforms.slow_calls import slow_call
 
 C_SOURCE = "fuse_fs.c"
 PKG_CONFIG_PACKAGES = ("fuse3",)

@@ -11,7 +11,7 @@ import time
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
-from weaklink.harness.drivers.live.shared_int_array import SLOT, read_slots, write_slots
+from weaklink.harness.drivers.live.processes.shared_int_array import SLOT, read_slots, write_slots
 
 FAILING_CALL_SLOT = 6  # A value of FAILING_CALLS, or 0.
 ERRORS_LEFT_SLOT = 7

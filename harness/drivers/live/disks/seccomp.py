@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from weaklink.harness.drivers.live.disks.sparse_files import copy_contents, copy_file
-from weaklink.harness.drivers.live.hosts import libc
-from weaklink.harness.drivers.live.hosts.slow_calls import slow_call
+from weaklink.harness.drivers.live.platforms.slow_calls import slow_call
+from weaklink.harness.drivers.live.processes import libc
 
 DATA_DIR = "data"
 SYNCED_DIR = "synced"

@@ -19,8 +19,8 @@ import sys
 from pathlib import Path
 
 from weaklink.harness.drivers.live.disks import file_calls, seccomp
-from weaklink.harness.drivers.live.hosts import libc
-from weaklink.harness.drivers.live.hosts.process_tree import TRACKER_NAME
+from weaklink.harness.drivers.live.processes import libc
+from weaklink.harness.drivers.live.processes.process_tree import TRACKER_NAME
 
 PR_SET_NAME = 15
 SCHED_SETATTR_BY_ARCH = {"x86_64": 314, "aarch64": 274}

@@ -16,8 +16,8 @@ from contextlib import suppress
 
 import msgspec
 
-from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.hosts.libc import call_libc
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.processes.libc import call_libc
 from weaklink.harness.drivers.vm import protocol
 from weaklink.harness.drivers.vm.session import resume
 from weaklink.harness.drivers.vm.session.messages import (

@@ -33,7 +33,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.features import Feature, Task
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.drivers.live.hosts.capability_probe import GALERA_LIBRARY
+from weaklink.harness.drivers.live.platforms.capability_probe import GALERA_LIBRARY
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.databases.database import format_section, make_settings
 from weaklink.systems.databases.options import MariaDbOptions

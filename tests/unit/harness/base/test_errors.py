@@ -25,7 +25,7 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.drivers.live import control_channel
+from weaklink.harness.drivers.live.processes import control_channel
 from weaklink.harness.runner.building.build import load_plan
 
 CRASH_ERROR = InfrastructureError(

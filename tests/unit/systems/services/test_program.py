@@ -21,7 +21,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
+from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
 from weaklink.harness.history.op import invoke
 from weaklink.nemesis.actions import Role
 from weaklink.systems.services.client_config import ClientOptions, make_client_factory

@@ -23,7 +23,7 @@ from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.drivers.live import clocks_and_timers
+from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
 

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from weaklink.harness.cli import main
-from weaklink.harness.drivers.live.hosts import capability_probe
+from weaklink.harness.drivers.live.platforms import capability_probe
 from weaklink.harness.runner.doctor import host_capabilities
 from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, evaluate_features
 

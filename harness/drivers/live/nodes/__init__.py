@@ -1,0 +1,6 @@
+"""What the clusters of all kinds of system share.
+
+Each kind has a `LiveCluster` subclass and a `NodeLauncher`, and one `NodeSupervisor` manages the
+lifecycle of the processes. Before it kills a node that hangs, the supervisor appends the node's
+stacks to its log.
+"""

@@ -1,0 +1,1 @@
+"""Nodes that share the network of this machine."""

@@ -1,0 +1,1 @@
+"""Nodes on this machine that each have a network namespace. This does not need root."""

@@ -1,0 +1,1 @@
+"""The live cluster of state machines, and the process that runs one of them."""
