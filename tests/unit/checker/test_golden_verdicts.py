@@ -1,9 +1,12 @@
-"""The verdicts and counterexample sizes of 10,000 histories do not change.
+"""The verdicts, signatures and counterexample sizes of 10,000 histories do not change.
 
-Each line of `frozen.txt` has one symbol per history of a kind: `.` is valid, `?` is unknown, and a
-digit or letter is the size of the counterexample (`a` is 10, `+` is 36 or more). Refactoring must
-not change any symbol. To change one, prove that the new verdict is right, and regenerate the file
-with `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
+`frozen.txt` has a paragraph for each kind of history. Its first line has one symbol per history:
+`.` is valid, `?` is unknown, and a digit or letter is the size of the counterexample (`a` is 10,
+`+` is 36 or more). Each further line has the codes and identifying fields of a result's findings,
+which make up its signatures, and then the numbers of the histories with that result.
+
+Refactoring must not change any of these. To change one, prove that the new result is right, and
+regenerate the file with `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
 
 `make test` checks a tenth of the histories, and `make night` and `make real` check all.
 """
@@ -16,7 +19,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 from string import ascii_lowercase, digits
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -34,6 +37,7 @@ from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.store.history_loader import load
+from weaklink.harness.store.signature import FailureSignature
 
 GOLDEN_FILE = DATA / "frozen.txt"
 # A new model has no earlier verdicts to preserve. test_oracle.py covers every registered model.
@@ -139,19 +143,57 @@ def test_recorded_histories_match_known_and_golden_verdicts(request: Any) -> Non
     compare_with_golden("recorded", results, request)
 
 
+class FrozenResult(NamedTuple):
+    """What `frozen.txt` records of one history."""
+
+    symbol: str
+    signatures: str
+
+
 def compare_with_golden(
     kind: str, results: Iterable[CheckResult], request: pytest.FixtureRequest
 ) -> None:
-    """Compare `results` with the start of the golden line for `kind`."""
-    actual = "".join(map(result_symbol, results))
-    lines = dict(line.rsplit(" ", 1) for line in GOLDEN_FILE.read_text().splitlines())
+    """Compare `results` with the first frozen results of `kind`."""
+    actual = [FrozenResult(result_symbol(result), format_signatures(result)) for result in results]
+    frozen = parse_frozen(GOLDEN_FILE.read_text())
     if request.config.getoption("--rewrite"):
-        lines[kind] = actual + lines.get(kind, "")[len(actual) :]
-        GOLDEN_FILE.write_text("".join(f"{kind} {symbols}\n" for kind, symbols in lines.items()))
-    changed = [
-        i for i, (old, new) in enumerate(zip(lines[kind], actual, strict=False)) if old != new
+        frozen[kind] = actual + frozen.get(kind, [])[len(actual) :]
+        GOLDEN_FILE.write_text("".join(format_frozen(*entry) for entry in frozen.items()))
+    assert dict(enumerate(actual)) == dict(enumerate(frozen[kind][: len(actual)]))
+
+
+def parse_frozen(text: str) -> dict[str, list[FrozenResult]]:
+    frozen: dict[str, list[FrozenResult]] = {}
+    results: list[FrozenResult] = []
+    for line in text.splitlines():
+        if line.startswith(" "):
+            signatures, numbers = line.strip().rsplit(": ", 1)
+            for number in map(int, numbers.split()):
+                results[number] = results[number]._replace(signatures=signatures)
+        else:
+            kind, symbols = line.rsplit(" ", 1)
+            results = [FrozenResult(symbol, "") for symbol in symbols]
+            frozen[kind] = results
+    return frozen
+
+
+def format_frozen(kind: str, results: list[FrozenResult]) -> str:
+    numbers: dict[str, list[str]] = {}
+    for number, result in enumerate(results):
+        if result.signatures:
+            numbers.setdefault(result.signatures, []).append(str(number))
+    lines = [f"{kind} {''.join(result.symbol for result in results)}"]
+    lines += [f"  {signatures}: {' '.join(numbers[signatures])}" for signatures in sorted(numbers)]
+    return "\n".join(lines) + "\n"
+
+
+def format_signatures(result: CheckResult) -> str:
+    """Return the distinct signatures of a result in order, without the name of a check."""
+    signatures = [
+        str(FailureSignature.from_finding("", result.verdict, finding)).removeprefix(": ")
+        for finding in result.findings
     ]
-    assert not changed, f"histories {changed} of {kind}:\n{lines[kind][: len(actual)]}\n{actual}"
+    return " + ".join(dict.fromkeys(signatures))
 
 
 def result_symbol(result: CheckResult) -> str:
