@@ -207,7 +207,8 @@ class GeneratorBuilder:
         """Run everything that follows the healing."""
         runner = self._runner
         report = self._report
-        deadline = runner.now + self._timeout
+        started = runner.now
+        deadline = started + self._timeout
         exempt_nodes = self._watcher.find_exempt_nodes()
         if check and not report.failure:  # Otherwise it has failed after an episode.
             check.exempt_nodes = exempt_nodes
@@ -218,6 +219,7 @@ class GeneratorBuilder:
             report.failure = self._watcher.find_failure()
 
         if final_reads is not None:
+            yield gen.sleep(self._choose_final_read_delay(check, started))
             yield from self._run_final_reads(gen.clients(final_reads))
         if check and check.overwrites_values and not report.failure:
             yield from runner.ask_driver(CompareReplicasCommand(), REPLICAS_COMPARED)
@@ -243,12 +245,25 @@ class GeneratorBuilder:
         # No node served, and the one that was asked may only have forwarded the request.
         return set(self._built.nodes)
 
+    def _choose_final_read_delay(self, check: ServiceCheck | None, check_start: Nanos) -> Nanos:
+        """Return how long the workload's last updates may still spread before the final reads.
+
+        The last episode has shown that the system has recovered. The time of a service check that
+        leaves the workload's data alone therefore counts towards the default delay.
+        """
+        plan = self._plan
+        if not plan.has_episodes or plan.recovery_time is not None:
+            return plan.final_read_delay
+        if check is None or not check.overwrites_values or self._report.failure:
+            return plan.final_read_delay
+        quiet_time = self._runner.now - max(check_start, check.last_failure)
+        return max(0, plan.final_read_delay - quiet_time)
+
     def _run_final_reads(self, reads: gen.Generator) -> Script[None]:
         if self._report.failure:  # The system has had its time.
             reads = until_outage(MIN_RECOVERY_TIME, reads)
         elif self._max_events:
             reads = until_outage(SERVICE_TIMEOUT, reads)
-        yield gen.sleep(self._plan.final_read_delay)
         if self._can_await_replicas():
             answer = yield from self._runner.ask_driver(
                 AwaitReplicasCommand(), REPLICAS_SETTLED, REPLICAS_BEHIND

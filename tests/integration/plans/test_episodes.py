@@ -286,3 +286,20 @@ def test_standard_test_finds_a_seeded_bug_from_what_clients_see(bug: str, nodes:
 @pytest.mark.parametrize("nodes", [1, 2, 4, 9])
 def test_standard_test_passes_on_clusters_of_any_size(nodes: int) -> None:
     assert run(make_plan("standard", nodes=nodes, rate=40))[0].exit_code == EXIT_OK
+
+
+@pytest.mark.parametrize(
+    ("keys", "counts_check"),
+    [({}, True), ({"recovery_time": "5s"}, False), ({"workload": "set"}, False)],
+)
+def test_service_check_that_leaves_the_data_alone_counts_towards_the_final_delay(
+    keys: dict[str, Any], counts_check: bool
+) -> None:
+    _, history = run(make_plan(PAUSE, **keys))
+    ledger = get_ledger(history)
+    first_read = ledger.select(RunStage.FINAL_READS)[0].call.invoke.time
+    checks = [request.call for request in ledger.select(RunStage.SERVICE_CHECK)]
+    last_check = max(call.end_time for call in checks if call.end_time < first_read)
+    last_update = ledger.select(RunStage.WORKLOAD)[-1].call.invoke.time
+    assert first_read - last_update >= 5 * SECOND
+    assert (first_read - last_check < 5 * SECOND) == counts_check
