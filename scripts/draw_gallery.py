@@ -27,7 +27,7 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ELEMENTS_PLOT, STATES_PLOT, write_anomaly_plots
-from weaklink.harness.report.plots.panels import list_background_bands
+from weaklink.harness.report.fault_bands import list_background_bands
 from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.harness.runner.checking.history_check import HistoryCheck
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans

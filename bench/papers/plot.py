@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.report.palette import MUTED_COLOR, TEXT_COLOR
-from weaklink.harness.report.plots.canvas import create_figure, use_plot_style
+from weaklink.harness.report.plots.figures import create_figure, use_plot_style
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -10,8 +10,8 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.history import History
 from weaklink.harness.report.anomaly_files import write_anomaly_plots
 from weaklink.harness.report.extensions import ReportAdditions, get_report_extension
+from weaklink.harness.report.fault_bands import list_background_bands
 from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
-from weaklink.harness.report.plots.panels import list_background_bands
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.text.failure_report import MARKDOWN_FILE, write_failure_report
 from weaklink.harness.report.text.warnings import RenderErrorLog

@@ -22,7 +22,7 @@ from matplotlib.path import Path
 from matplotlib.text import Text
 from matplotlib.transforms import Bbox
 
-from weaklink.harness.report.plots.canvas import use_plot_style
+from weaklink.harness.report.plots.figures import use_plot_style
 
 ELLIPSIS = "…"
 _TOLERANCE = 0.5  # In pixels. Things that only touch do not overlap.

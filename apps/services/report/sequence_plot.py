@@ -13,7 +13,7 @@ from weaklink.apps.services.report.sequence_format import (
 )
 from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
-from weaklink.harness.report.plots import canvas
+from weaklink.harness.report.plots import figures as canvas
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import KILL
 

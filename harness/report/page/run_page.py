@@ -25,6 +25,7 @@ from weaklink.harness.report.anomaly_files import (
     STATES_PLOT,
 )
 from weaklink.harness.report.extensions import ReportAdditions
+from weaklink.harness.report.fault_bands import list_display_events, list_fault_bands
 from weaklink.harness.report.page.anomaly_view import (
     AnomalyView,
     PageAnomaly,
@@ -33,7 +34,6 @@ from weaklink.harness.report.page.anomaly_view import (
 )
 from weaklink.harness.report.page.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.page.page_data import build_page_data, encode_page_data
-from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import count_observations, index_calls, list_observations
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet

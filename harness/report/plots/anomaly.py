@@ -23,6 +23,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
+from weaklink.harness.report import fault_bands
 from weaklink.harness.report.broken_rules import get_broken_rule
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.glossary import define_terms
@@ -34,15 +35,14 @@ from weaklink.harness.report.palette import (
     TEXT_COLOR,
     get_fault_color,
 )
-from weaklink.harness.report.plots import panels
-from weaklink.harness.report.plots.canvas import (
+from weaklink.harness.report.plots.dependency_graph import ARROW_WIDTH, CYCLE_HEADING, draw_cycle
+from weaklink.harness.report.plots.figures import (
     add_point_axes,
     build_time_scale,
     create_figure,
     save_figure,
     use_plot_style,
 )
-from weaklink.harness.report.plots.dependency_graph import ARROW_WIDTH, CYCLE_HEADING, draw_cycle
 from weaklink.harness.report.plots.lanes import (
     IntervalShape,
     Lane,
@@ -269,7 +269,7 @@ class _AnomalyTimeline:
         self._ticks = sorted(set(_list_times(anomaly, self._calls, event_times)))
         self._scale = build_time_scale([self._start, *self._ticks, self._end], _LANES_LEFT, right)
 
-        visible = panels.select_overlapping(bands, self._start, self._end)
+        visible = fault_bands.select_overlapping(bands, self._start, self._end)
         faults = select_faults(visible)
         self._faults = _select_nearest(faults, self._ticks, _MAX_FAULTS)
         self._omitted_fault_count = len(faults) - len(self._faults)
@@ -302,8 +302,8 @@ class _AnomalyTimeline:
         clients_top = draw_lanes(sketch, context, _MARGIN, area)
         area = Area(_LANES_LEFT, clients_top, self._right, clients_top)
         bottom = draw_lanes(sketch, self._build_client_lanes(), _MARGIN, area)
-        for band in panels.merge_bands([replace(band, kind="fault") for band in self._faults]):
-            left, right = panels.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
+        for band in fault_bands.merge_bands([replace(band, kind="fault") for band in self._faults]):
+            left, right = fault_bands.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
             sketch.add_shading(Area(left, clients_top, right, bottom), _FAULT_TINT)
         for time in self._ticks:
             sketch.add_guide(self._scale(time), clients_top, bottom + 4, GRID_COLOR)
@@ -330,7 +330,7 @@ class _AnomalyTimeline:
         label = band.label
         if band.start < self._start:
             label += f", since {self._format_time(band.start) if band.start else 'the start'}"
-        left, right = panels.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
+        left, right = fault_bands.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
         style = ShapeStyle(get_fault_color(band.kind), "white", 0.8)
         return LaneInterval(left, right, label, _CONTEXT_FONT, style)
 

@@ -13,9 +13,9 @@ from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_im
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.report.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, measure_text
-from weaklink.harness.report.plots.panels import find_activity_end
+from weaklink.harness.report.plots.figures import OUTCOME_LABELS, measure_text
 from weaklink.harness.report.plots.svg import Point
 from weaklink.harness.report.plots.time_chart import RIGHT, ChartPanel, TimeChart
 from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults

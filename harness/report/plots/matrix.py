@@ -16,7 +16,7 @@ from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix.figures import PERCENTILES, FigureColumn, format_number
 from weaklink.harness.report.matrix.table import MatrixRow, MatrixTable
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED
-from weaklink.harness.report.plots.canvas import (
+from weaklink.harness.report.plots.figures import (
     create_figure,
     save_figure,
     use_plot_style,

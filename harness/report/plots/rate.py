@@ -13,10 +13,10 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
+from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.report.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
+from weaklink.harness.report.plots.figures import OUTCOME_LABELS
 from weaklink.harness.report.plots.latency import LatencySeries, group_into_series
-from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.report.plots.svg import Point
 from weaklink.harness.report.plots.time_chart import (
     ChartPanel,

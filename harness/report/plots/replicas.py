@@ -17,10 +17,10 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.values import value_key
+from weaklink.harness.report import fault_bands
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, OUTCOME_COLORS, RED, TEXT_COLOR
-from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.anomaly import WIDTH
-from weaklink.harness.report.plots.canvas import (
+from weaklink.harness.report.plots.figures import (
     add_point_axes,
     create_figure,
     save_figure,
@@ -113,11 +113,11 @@ def plot_elements(
     times = [time for replica in replicas.values() for time in replica.present + replica.missing]
     times += [fault.start for fault in select_faults(faults)]
     end = round(max(times) * 1.03) + 1
-    faults = panels.select_overlapping(faults, 0, end)
+    faults = fault_bands.select_overlapping(faults, 0, end)
     fault_rows = _pack_by_kind(faults)
     names = [_wrap(node or "the system", _LABEL_WIDTH) for node in replicas]
     lane_height = _LANE_HEIGHT + _LINE_HEIGHT * (max(map(len, names)) - 1)
-    top = _HEADER_HEIGHT + panels.STRIP_HEIGHT * len(fault_rows) + 4
+    top = _HEADER_HEIGHT + fault_bands.STRIP_HEIGHT * len(fault_rows) + 4
     bottom = top + lane_height * len(replicas)
 
     def time_to_x(time: float) -> float:
@@ -135,14 +135,14 @@ def plot_elements(
             "final read returned the blue ones, and lacked the taller red ones."
         )
         _draw_header(axes, ELEMENTS_TITLE, note)
-        panels.draw_fault_strips(axes, fault_rows, time_to_x, _LEFT, _RIGHT, _HEADER_HEIGHT)
+        fault_bands.draw_fault_strips(axes, fault_rows, time_to_x, _LEFT, _RIGHT, _HEADER_HEIGHT)
         for index, row in enumerate(fault_rows):
-            y = _HEADER_HEIGHT + (index + 0.5) * panels.STRIP_HEIGHT
-            kind = panels.name_row(row)
+            y = _HEADER_HEIGHT + (index + 0.5) * fault_bands.STRIP_HEIGHT
+            kind = fault_bands.name_row(row)
             if select_faults(row) and not _has_episodes(faults):
                 kind = sanitize_line(row[0].kind)
             axes.text(_MARGIN, y, kind, color=MUTED_COLOR, va="center")
-        panels.draw_fault_shading(axes, faults, time_to_x, (_LEFT, _RIGHT), (top, bottom))
+        fault_bands.draw_fault_shading(axes, faults, time_to_x, (_LEFT, _RIGHT), (top, bottom))
         for lane, (present, missing) in enumerate(replicas.values()):
             y = top + (lane + 0.5) * lane_height
             count_y = y + 4 + _LINE_HEIGHT * len(names[lane]) / 2
@@ -172,11 +172,11 @@ def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
     The faults of episodes share their rows, because the episodes name them.
     """
     if _has_episodes(faults):
-        return panels.pack_into_rows(faults)
+        return fault_bands.pack_into_rows(faults)
     rows = []
     for kind in dict.fromkeys(fault.kind for fault in faults):
         same_kind = [fault for fault in faults if fault.kind == kind]
-        rows += panels.pack_into_rows(same_kind)[:_MAX_STRIPS_PER_KIND]
+        rows += fault_bands.pack_into_rows(same_kind)[:_MAX_STRIPS_PER_KIND]
     return rows
 
 

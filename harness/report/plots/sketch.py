@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from weaklink.harness.report.palette import TEXT_COLOR
-from weaklink.harness.report.plots.canvas import measure_text, wrap_to_width
+from weaklink.harness.report.plots.figures import measure_text, wrap_to_width
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

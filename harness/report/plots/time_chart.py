@@ -8,9 +8,9 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.report import fault_bands
 from weaklink.harness.report.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
-from weaklink.harness.report.plots import panels
-from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
+from weaklink.harness.report.plots.figures import measure_text, truncate_to_width
 from weaklink.harness.report.plots.svg import Point, SvgDrawing
 from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 
@@ -64,16 +64,16 @@ class TimeChart(SvgDrawing):
         padding = max((span[1] - span[0]) // 250, 1)  # Keep points off the edges.
         self._start = span[0] - padding
         self._end = max(span) + padding
-        faults = panels.select_overlapping(faults, self._start, self._end)
-        fault_rows = panels.pack_into_rows(faults)[:_MAX_STRIPS]
+        faults = fault_bands.select_overlapping(faults, self._start, self._end)
+        fault_rows = fault_bands.pack_into_rows(faults)[:_MAX_STRIPS]
 
         self.panels: list[ChartPanel] = []
-        top = _HEADER_HEIGHT + panels.STRIP_HEIGHT * len(fault_rows) + 2
+        top = _HEADER_HEIGHT + fault_bands.STRIP_HEIGHT * len(fault_rows) + 2
         for height in heights:
             self.panels.append(ChartPanel(top, top + height))
             top += height + _PANEL_GAP
 
-        key_lines = _wrap_key(panels.list_episode_names(faults))
+        key_lines = _wrap_key(fault_bands.list_episode_names(faults))
         key_top = self.panels[-1].bottom + _FOOTER_HEIGHT
         super().__init__(WIDTH, key_top + _KEY_LINE_HEIGHT * len(key_lines))
         self._draw_header(title, note, legend)
@@ -121,11 +121,16 @@ class TimeChart(SvgDrawing):
             x += 16 + measure_text(text, 8) + 14
 
     def _draw_fault_strips(self, rows: Sequence[Sequence[FaultInterval]]) -> None:
-        for strip in panels.lay_out_fault_strips(rows, self.time_to_x, LEFT, RIGHT, _HEADER_HEIGHT):
+        for strip in fault_bands.lay_out_fault_strips(
+            rows, self.time_to_x, LEFT, RIGHT, _HEADER_HEIGHT
+        ):
             bar = (strip.left + 0.4, strip.right - 0.4, strip.y)  # Keep neighbors apart.
-            self.add_bars([bar], strip.color, panels.STRIP_BAR_HEIGHT)
+            self.add_bars([bar], strip.color, fault_bands.STRIP_BAR_HEIGHT)
             self.add_text(
-                (strip.label_x, strip.y), strip.label, panels.STRIP_FONT_SIZE, strip.label_color
+                (strip.label_x, strip.y),
+                strip.label,
+                fault_bands.STRIP_FONT_SIZE,
+                strip.label_color,
             )
 
     def _draw_episode_key(
@@ -134,19 +139,19 @@ class TimeChart(SvgDrawing):
         """Name the rows of strips, and the episodes, whose strips may only fit their numbers."""
         x = LEFT - 2 * _TICK_LENGTH
         for index, row in enumerate(rows):
-            y = _HEADER_HEIGHT + (index + 0.5) * panels.STRIP_HEIGHT
-            self.add_text((x, y), panels.name_row(row), 8, anchor="end")
+            y = _HEADER_HEIGHT + (index + 0.5) * fault_bands.STRIP_HEIGHT
+            self.add_text((x, y), fault_bands.name_row(row), 8, anchor="end")
         self.add_text((x, top + 3), "episodes", 8, anchor="end")
         for index, line in enumerate(lines):
             self.add_text((LEFT, top + 3 + index * _KEY_LINE_HEIGHT), line, 8)
 
     def _shade_faults(self, panel: ChartPanel, faults: Sequence[FaultInterval]) -> None:
-        for band in panels.merge_bands(faults):
-            left, right = panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT)
+        for band in fault_bands.merge_bands(faults):
+            left, right = fault_bands.compute_x_range(band, self.time_to_x, LEFT, RIGHT)
             color = get_fault_color(band.kind)
             self.add_rectangle((left, panel.top), (right, panel.bottom), color, 0.3)
         for band in select_faults(faults):
-            for x in panels.compute_x_range(band, self.time_to_x, LEFT, RIGHT):
+            for x in fault_bands.compute_x_range(band, self.time_to_x, LEFT, RIGHT):
                 self.add_line((x, panel.top), (x, panel.bottom), get_fault_color(band.kind), 0.8)
 
     def _draw_time_axis(self) -> None:

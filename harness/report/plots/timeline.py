@@ -10,9 +10,9 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_client, format_time, pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
+from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.report.palette import OUTCOME_COLORS, RED
-from weaklink.harness.report.plots.canvas import OUTCOME_LABELS
-from weaklink.harness.report.plots.panels import find_activity_end
+from weaklink.harness.report.plots.figures import OUTCOME_LABELS
 from weaklink.harness.report.plots.time_chart import TimeChart
 from weaklink.harness.report.swimlanes import (
     MARK_COLORS,

@@ -10,7 +10,7 @@ from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
-from weaklink.harness.report.plots.canvas import add_point_axes
+from weaklink.harness.report.plots.figures import add_point_axes
 from weaklink.harness.report.plots.sketch import Font, Sketch
 from weaklink.harness.report.plots.transaction_layout import (
     FONT_SIZE,

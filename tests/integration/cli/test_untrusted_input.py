@@ -368,7 +368,7 @@ def test_plan_name_cannot_contain_a_variable(capsys: Output) -> None:
 def test_matplotlib_settings_cannot_enable_latex() -> None:
     from matplotlib import rc_context, rcParams
 
-    from weaklink.harness.report.plots.canvas import use_plot_style
+    from weaklink.harness.report.plots.figures import use_plot_style
 
     with rc_context({"text.usetex": True}), use_plot_style():
         assert not rcParams["text.usetex"]

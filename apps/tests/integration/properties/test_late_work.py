@@ -16,7 +16,7 @@ from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.report.plots.panels import find_activity_end
+from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

@@ -15,7 +15,7 @@ from weaklink.harness.cli.progress import RunProgress
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.report.plots.panels import (
+from weaklink.harness.report.fault_bands import (
     list_background_bands,
     list_episode_names,
     pack_into_rows,

@@ -13,7 +13,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.report.plots.panels import list_fault_bands
+from weaklink.harness.report.fault_bands import list_fault_bands
 from weaklink.harness.store.history_loader import load
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 

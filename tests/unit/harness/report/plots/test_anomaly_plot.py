@@ -26,11 +26,11 @@ from weaklink.harness.contracts.checker import Anomaly, ClientPeriod, Dependency
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK, observation
+from weaklink.harness.report import fault_bands
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
-from weaklink.harness.report.plots import panels
 from weaklink.harness.report.plots.anomaly import NO_CYCLE_NOTE, plot_anomaly
-from weaklink.harness.report.plots.canvas import add_point_axes, create_figure
 from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
+from weaklink.harness.report.plots.figures import add_point_axes, create_figure
 from weaklink.harness.report.plots.sketch import Font, Sketch
 from weaklink.harness.report.swimlanes import index_calls, list_observations
 
@@ -41,7 +41,7 @@ def draw(directory: Path, history: History, anomaly: Anomaly, title: str = "Titl
             directory / "anomaly.svg",
             anomaly,
             index_calls(history),
-            panels.list_background_bands(history),
+            fault_bands.list_background_bands(history),
             list_observations(history.ops),
             title=title,
             png=False,

@@ -15,8 +15,9 @@ from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op, observation
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.report import fault_bands
 from weaklink.harness.report.page.run_page import _list_run_facts
-from weaklink.harness.report.plots import anomaly, panels, timeline
+from weaklink.harness.report.plots import anomaly, timeline
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import (
     SESSION_MARK,
@@ -94,7 +95,9 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
     history = watch_history()
     path = tmp_path / "x.svg"
     if plot_kind == "timeline":
-        timeline.plot_timeline(path, history, panels.list_fault_bands(history), [], concurrency=2)
+        timeline.plot_timeline(
+            path, history, fault_bands.list_fault_bands(history), [], concurrency=2
+        )
         text = path.read_text()
         assert "watch event" in text and "session event" in text
     else:

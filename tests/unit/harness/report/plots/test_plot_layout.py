@@ -14,7 +14,7 @@ from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, INFO, invoke, ok
 from weaklink.harness.report.plots import latency, timeline
-from weaklink.harness.report.plots.canvas import (
+from weaklink.harness.report.plots.figures import (
     build_time_scale,
     measure_text,
     truncate_to_width,

@@ -13,7 +13,7 @@ import pytest
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.report.palette import OUTCOME_COLORS
 from weaklink.harness.report.plots import latency, rate, timeline
-from weaklink.harness.report.plots.font_metrics import UNITS_PER_EM, WIDTHS_BY_WEIGHT
+from weaklink.harness.report.plots.fonts import UNITS_PER_EM, WIDTHS_BY_WEIGHT
 
 
 def find_shape(path: Path, selector: str, attribute: str) -> list[tuple[float, float]]:

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, TEXT_COLOR
-from weaklink.harness.report.plots.font_metrics import UNITS_PER_EM, WIDTHS_BY_WEIGHT
+from weaklink.harness.report.plots.fonts import UNITS_PER_EM, WIDTHS_BY_WEIGHT
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -10,7 +10,7 @@ from tests.support.builders.histories import build_history, fault_op
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
-from weaklink.harness.report.plots.panels import (
+from weaklink.harness.report.fault_bands import (
     list_display_events,
     list_fault_bands,
     merge_bands,

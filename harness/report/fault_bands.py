@@ -14,7 +14,7 @@ from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F
 from weaklink.harness.report.palette import MUTED_COLOR, get_fault_color
-from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width
+from weaklink.harness.report.plots.figures import measure_text, truncate_to_width
 from weaklink.nemesis.catalog import MEMBERSHIP
 from weaklink.nemesis.recorded import intervals as fault_intervals
 from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episodes
