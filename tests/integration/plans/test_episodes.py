@@ -290,7 +290,7 @@ def test_standard_test_passes_on_clusters_of_any_size(nodes: int) -> None:
 
 @pytest.mark.parametrize(
     ("keys", "counts_check"),
-    [({}, True), ({"recovery_time": "5s"}, False), ({"workload": "set"}, False)],
+    [({}, True), ({"recovery_time": "5s"}, False), ({"workload": "counter"}, False)],
 )
 def test_service_check_that_leaves_the_data_alone_counts_towards_the_final_delay(
     keys: dict[str, Any], counts_check: bool
