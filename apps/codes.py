@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from weaklink.harness.base.package_codes import PackageCodes
-from weaklink.harness.contracts.findings import BaseFindingCode
+from weaklink.harness.interfaces.findings import BaseFindingCode
 
 
 class AppFindingCode(BaseFindingCode):

@@ -23,9 +23,9 @@ from weaklink.harness.base.options import (
     ScalarType,
     dump_options,
 )
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_import_path, short_name
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, is_import_path, short_name
 from weaklink.harness.plan.kind import PlanKind
 from weaklink.harness.plan.schema import (
     DEFAULT_NODES,
@@ -324,7 +324,7 @@ def _has_http_faults(plan: Plan) -> bool:
 def _has_stubs(system: System) -> bool:
     if not isinstance(system, ExternalSystem):
         return False
-    from weaklink.harness.client.services import MultiServiceSystem
+    from weaklink.harness.clients.services import MultiServiceSystem
 
     return isinstance(system, MultiServiceSystem) and bool(system.auxiliaries)
 

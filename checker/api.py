@@ -25,9 +25,9 @@ from weaklink.checker.selection import (
 from weaklink.harness.base.durations import Nanos, parse_duration
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.base.sizes import parse_size
-from weaklink.harness.contracts.checker import Checker, CheckResult, apply_gaps
 from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import Checker, CheckResult, apply_gaps
 
 # For shorter histories, the baseline memory usage is measured lazily.
 SHORT_HISTORY_OPS = 50_000

@@ -75,7 +75,10 @@ from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UP
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.history import History
+from weaklink.harness.history.values import to_json_data, value_key, values_equal
+from weaklink.harness.interfaces.checker import (
     Anomaly,
     CheckBudget,
     CheckResult,
@@ -84,10 +87,7 @@ from weaklink.harness.contracts.checker import (
     StagedChecker,
     Verdict,
 )
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.history.history import History
-from weaklink.harness.history.values import to_json_data, value_key, values_equal
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 
 OperationSeq = Sequence[Operation]

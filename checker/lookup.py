@@ -19,7 +19,7 @@ from weaklink.checker.models.kv import STRING_MODEL_NAMES
 from weaklink.checker.properties import OTHER_CHECKERS, WORKLOAD_CHECKERS
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.interfaces.checker import Checker
 
 # Checks ZooKeeper's guarantees, which are weaker than linearizability.
 ZOOKEEPER_MODEL = "zookeeper"

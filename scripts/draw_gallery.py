@@ -22,9 +22,9 @@ from msgspec.structs import replace
 
 from weaklink.checker.transactions.explanation import ORDER_SUFFIXES
 from weaklink.harness.cli.commands.check import parse_check_options
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ELEMENTS_PLOT, STATES_PLOT, write_anomaly_plots
 from weaklink.harness.report.fault_bands import list_background_bands

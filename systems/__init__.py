@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from weaklink.harness.base.extensions import ExtensionPoint
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.driver import SystemSpec
+    from weaklink.harness.interfaces.driver import SystemSpec
 
 if __name__ != "weaklink.systems":  # Importing it from a checkout's root would make a second copy.
     raise ModuleNotFoundError("systems is imported as weaklink.systems", name="systems")
@@ -41,8 +41,8 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "galera": "weaklink.systems.databases.sql.mysql.galera:GaleraSystem",
     "mysql": "weaklink.systems.databases.sql.mysql.binlog_replication:MySqlSystem",
     "mongodb": "weaklink.systems.databases.mongodb.server:MongoSystem",
-    "program": "weaklink.systems.services.program:ProgramSystem",
-    "services": "weaklink.systems.services.system:ServicesSystem",
+    "program": "weaklink.systems.programs.program:ProgramSystem",
+    "services": "weaklink.systems.programs.system:ServicesSystem",
 }
 EXTERNAL_SYSTEMS.update(ExtensionPoint[object]("EXTERNAL_SYSTEMS", EXTERNAL_SYSTEMS).import_paths)
 

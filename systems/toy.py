@@ -18,8 +18,10 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Options, Period
-from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.clients.coroutine import ClientCoroutine, CoroutineClient, SendAndWait
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.interfaces.state_machine import (
     ClientStateMachine,
     Effect,
     NodeStateMachine,
@@ -30,14 +32,12 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     make_node_state,
 )
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.system import (
     CarriedOperations,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
 )
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import Op, fail, ok
 
 HEARTBEAT_INTERVAL: Nanos = 100 * MS
 FAILURE_TIMEOUT: Nanos = 500 * MS  # A peer that is silent for this long is considered dead.

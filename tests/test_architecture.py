@@ -36,8 +36,8 @@ from weaklink.harness.base.kernels import KERNEL_MODULES
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.base.project_imports import RESERVED_MODULES
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.gaps import GapCode
 
 FILES = list_source_files()
 IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing", "signal", "time"}
@@ -52,13 +52,13 @@ IO_BOUNDARY = (
     "weaklink.harness.cli.invocation",
     "weaklink.harness.cli.progress",
     "weaklink.harness.cli.terminal",
-    "weaklink.harness.client.connection_throttle",
-    "weaklink.harness.client.http_transport",
-    "weaklink.harness.client.outcome",
-    "weaklink.harness.client.kafka",
-    "weaklink.harness.client.keepalive",
-    "weaklink.harness.client.redis",
-    "weaklink.harness.client.text_protocol",
+    "weaklink.harness.clients.connection_throttle",
+    "weaklink.harness.clients.http_transport",
+    "weaklink.harness.clients.outcome",
+    "weaklink.harness.clients.kafka",
+    "weaklink.harness.clients.keepalive",
+    "weaklink.harness.clients.redis",
+    "weaklink.harness.clients.text_protocol",
     "weaklink.apps.cluster",
     "weaklink.apps.intercept.bypass_monitor",
     "weaklink.apps.intercept.certificates",
@@ -115,7 +115,7 @@ IO_BOUNDARY = (
     "weaklink.apps.sweep.sqlite_files",
     "weaklink.apps.compose",
     "weaklink.systems.databases",
-    "weaklink.systems.services",
+    "weaklink.systems.programs",
     "weaklink.apps.services.workload.login",
     "weaklink.apps.services.workload.operations",
     "weaklink.apps.services.workload.poller",
@@ -235,9 +235,9 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
         ("weaklink.systems.craq.system", "weaklink.systems.zookeeper"),
         ("weaklink.systems.craq.zookeeper_coordination", "weaklink.systems.zookeeper"),
         ("weaklink.systems.craq.invariants.manager", "weaklink.systems.zookeeper"),
-        ("weaklink.apps.compose", "weaklink.systems.services"),
+        ("weaklink.apps.compose", "weaklink.systems.programs"),
         ("weaklink.apps.compose", "weaklink.systems.databases"),
-        ("weaklink.systems.services", "weaklink.systems.databases"),
+        ("weaklink.systems.programs", "weaklink.systems.databases"),
     ]
     systems = import_graph().find_descendants("weaklink.systems")
     for module in systems:

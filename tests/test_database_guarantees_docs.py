@@ -16,10 +16,10 @@ from tests.support.database_guarantees import (
     make_guarantee_plan,
 )
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.features import Feature, Task, group_by_step
-from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
-from weaklink.harness.contracts.system import SystemCapabilities
+from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.features import Feature, Task, group_by_step
+from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
+from weaklink.harness.interfaces.system import SystemCapabilities
 
 PAGE = ROOT / "docs/reference/database-guarantees.md"
 MARKER = "<!-- tests/test_database_guarantees_docs.py generates the rest of this page. -->\n"

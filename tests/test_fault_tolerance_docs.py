@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.system import SystemCapabilities
+from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.plan_builder import is_runnable

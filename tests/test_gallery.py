@@ -21,7 +21,7 @@ from scripts.draw_gallery import (
 from tests.support.paths import ROOT
 from tests.support.plot_layout import draw_and_check_layout
 from weaklink.checker.transactions.explanation import ANOMALY_RULES
-from weaklink.harness.contracts.findings import DEFAULT_REMEDIES, FindingCode
+from weaklink.harness.interfaces.findings import DEFAULT_REMEDIES, FindingCode
 
 GALLERY = load_gallery()
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from weaklink.harness.base.extensions import ExtensionPoint
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.interfaces.workload import Workload
 
 if __name__ != "weaklink.workloads":  # Importing from a checkout's root would load a second copy.
     raise ModuleNotFoundError("workloads is imported as weaklink.workloads", name="workloads")

@@ -16,21 +16,21 @@ from weaklink.checker.properties.acked_queue import AckedQueueChecker, is_empty_
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, PositiveDuration, Probability
-from weaklink.harness.client.composite_ops import CrashClient, RecipeCoroutine, SubOp
-from weaklink.harness.contracts.service_check import (
-    MAX_BACKLOG,
-    SERVICE_TIMEOUT,
-    ServiceSequence,
-    ServiceStep,
-    ServiceSteps,
-)
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.clients.composite_ops import CrashClient, RecipeCoroutine, SubOp
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.generator.script import Script, ScriptRunner
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.service_check import (
+    MAX_BACKLOG,
+    SERVICE_TIMEOUT,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
+)
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     NEMESIS_BIT,

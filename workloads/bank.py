@@ -20,12 +20,12 @@ from weaklink.checker.properties.transfers import TransfersChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import MAX_COUNT, Count, Probability
-from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
 from weaklink.workloads.checkpoint import read_through_each_node
 from weaklink.workloads.register import FeedbackGenerator, retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.workload import key_node_pairs
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.interfaces.workload import key_node_pairs
 from weaklink.workloads.keys import KeyPool
 
 OVERWRITE_RATIO = 0.25  # The fraction of cold writes that are the second update of their key.

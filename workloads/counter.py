@@ -19,11 +19,11 @@ from weaklink.checker.properties.counter import CounterBoundsChecker
 from weaklink.checker.properties.increments import IncrementsChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.checkpoint import read_through_each_node
 from weaklink.workloads.counter_set_comments import LedgerClient, LedgerSettings
 from weaklink.workloads.register import retry_final_reads

@@ -19,17 +19,17 @@ from weaklink.checker.properties.sets import SetFullChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import (
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import (
     Workload,
     WorkloadOptions,
     key_node_pairs,
     numbered_keys,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,

@@ -17,8 +17,6 @@ from msgspec import convert, to_builtins
 from weaklink.checker.etcd.checker import EtcdChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.formats import etcd_report
 from weaklink.harness.history.formats.etcd_report import (
     DeleteRequest,
@@ -32,6 +30,8 @@ from weaklink.harness.history.formats.etcd_report import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.register import (
     FINAL_READ_ATTEMPTS,
     FINAL_READ_RETRY_DELAY,

@@ -18,20 +18,20 @@ from weaklink.checker.properties.kafka import TXN_OPS, KafkaChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
-from weaklink.harness.contracts.service_check import (
-    MAX_BACKLOG,
-    ServiceSequence,
-    ServiceStep,
-    ServiceSteps,
-)
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.generator.base import fill_in_op
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, INVOKE, OK, Op, invoke, ok
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.service_check import (
+    MAX_BACKLOG,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
+)
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.register import (
     FINAL_READ_ANSWER_TIMEOUT,
     FINAL_READ_RETRY_DELAY,

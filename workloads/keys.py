@@ -18,8 +18,12 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 
 from weaklink.harness.base.options import Count
-from weaklink.harness.contracts.service_check import MAX_CHECKED_KEYS, ServiceSequence, ServiceSteps
-from weaklink.harness.contracts.workload import WorkloadOptions, numbered_keys
+from weaklink.harness.interfaces.service_check import (
+    MAX_CHECKED_KEYS,
+    ServiceSequence,
+    ServiceSteps,
+)
+from weaklink.harness.interfaces.workload import WorkloadOptions, numbered_keys
 
 KeyDistribution = Literal["uniform", "zipf", "exponential"]
 WritesPerKey = Count | Literal["unlimited"] | UnsetType

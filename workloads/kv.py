@@ -26,11 +26,11 @@ from weaklink.harness.base.options import (
     Probability,
     dump_options,
 )
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool
 from weaklink.workloads.register import (
     FeedbackGenerator,

@@ -19,10 +19,10 @@ from weaklink.checker.zookeeper.recipes.lock import LEASE_VOCABULARY, LockRecipe
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.options import Count, Duration
-from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     LockOpGenerator,

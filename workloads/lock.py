@@ -11,10 +11,10 @@ from msgspec import UNSET, Struct, UnsetType
 from weaklink.checker.properties.mutex import MutexChecker
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, PositiveDuration
-from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, ok
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.lock_holds import HoldScheduler
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     RETRY_DELAY,

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.served import Outcome, classify_outcome
+from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.generator.script import EventTap
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, ProcessId

@@ -31,14 +31,14 @@ from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Options, Probability
-from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeStep, SubOp
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.stdio_node import Topology
-from weaklink.harness.contracts.workload import Workload, numbered_keys
+from weaklink.harness.clients.composite_ops import RecipeClient, RecipeCoroutine, RecipeStep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.stdio_node import Topology
+from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads import MAELSTROM_PREFIX
 from weaklink.workloads.kafka import send_and_poll
 from weaklink.workloads.keys import (

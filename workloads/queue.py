@@ -18,11 +18,11 @@ from msgspec.structs import replace
 from weaklink.checker.properties.queues import QueueChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, INVOKE, Op, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.jepsen_queues import QueueOptions, build_total_queue_workload
 from weaklink.workloads.queue_drain import QueueLedger, drain_queues
 

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.service_check import MIN_RECOVERY_TIME
 from weaklink.harness.generator.base import IgnoresEvents, thread_mask
 from weaklink.harness.generator.script import EventTap
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, invoke
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
 from weaklink.workloads.register import FINAL_READ_RETRY_DELAY, retry_final_reads
 
 CONSUMERS_PER_NODE = 3

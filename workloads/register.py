@@ -22,12 +22,12 @@ from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Count, OptionCode, OptionError, Options, Probability
-from weaklink.harness.client.served import Outcome, classify_outcome
-from weaklink.harness.contracts.service_check import ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import ValueSize, Workload, key_node_pairs
+from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.script import EventTap
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
+from weaklink.harness.interfaces.service_check import ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import ValueSize, Workload, key_node_pairs
 from weaklink.workloads.cold_keys import ColdKeys, list_checkpoint_reads
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool, KeyPoolOptions
 from weaklink.workloads.level_option import IsolationLevels

@@ -14,12 +14,12 @@ from weaklink.checker.properties.isolation_anomalies import CausalChecker, Seque
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, info, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
     RecipeClientWrapper,

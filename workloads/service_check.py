@@ -16,15 +16,19 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import (
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.served import (
     Outcome,
     classify_operation,
     classify_outcome,
     identify_error,
 )
-from weaklink.harness.contracts.driver import HEALTH_CHECKED, CheckHealthCommand
-from weaklink.harness.contracts.service_check import (
+from weaklink.harness.generator.script import Script, ScriptRunner, replace_clients
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import HEALTH_CHECKED, CheckHealthCommand
+from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,
     ServiceFailure,
@@ -34,10 +38,6 @@ from weaklink.harness.contracts.service_check import (
     ServiceSteps,
     ServiceSymptom,
 )
-from weaklink.harness.generator.script import Script, ScriptRunner, replace_clients
-from weaklink.harness.history.history import Call
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
 
 RETRY_DELAY = 200 * MS
 CONFLICT_TIME = 250 * MS  # For how long a step may be rejected because of the previous one.

@@ -19,12 +19,12 @@ from weaklink.harness import generator as gen
 from weaklink.harness.analysis.replica_lag import MAX_CATCH_UP_TIME, SetProgress
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, PositiveDuration, Probability
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.driver import REPLICAS_SETTLED
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.driver import REPLICAS_SETTLED
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.checkpoint import read_through_each_node
 from weaklink.workloads.register import (
     FINAL_READ_ATTEMPTS,

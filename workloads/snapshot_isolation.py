@@ -12,11 +12,11 @@ from weaklink.checker.properties.isolation_anomalies import LongForkChecker, Wri
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
 from weaklink.workloads.transactions import has_read
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,

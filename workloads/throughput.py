@@ -15,10 +15,10 @@ from weaklink.checker.models.register import RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import Count, OptionCode, OptionError, Probability
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import ValueSize, Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import ValueSize, Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.register import read_key
 
 

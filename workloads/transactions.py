@@ -22,10 +22,10 @@ from weaklink.harness.base.options import (
     Probability,
     ScalarType,
 )
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.keys import TRANSACTION_WRITES_PER_KEY, KeyPool, KeyPoolOptions
 from weaklink.workloads.level_option import IsolationLevels
 from weaklink.workloads.register import FeedbackGenerator, FinalKeyReads

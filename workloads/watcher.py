@@ -7,14 +7,18 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import (
+from weaklink.harness.clients.served import (
     Outcome,
     classify_operation,
     classify_outcome,
     identify_error,
     is_local,
 )
-from weaklink.harness.contracts.service_check import (
+from weaklink.harness.history.history import History
+from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
+from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,
     RecoveryRule,
@@ -22,10 +26,6 @@ from weaklink.harness.contracts.service_check import (
     ServiceReport,
     ServiceSymptom,
 )
-from weaklink.harness.history.history import History
-from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
 from weaklink.nemesis.actions import ADD_NODE, REMOVE_NODE
 from weaklink.nemesis.catalog import NodeEffect, find_recorded_type
 from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes

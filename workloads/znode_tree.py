@@ -23,10 +23,10 @@ from msgspec import UNSET, Meta
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import OptionCode, OptionError, Probability
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS
 from weaklink.workloads.register import FeedbackGenerator, retry_final_reads
 

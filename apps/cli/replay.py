@@ -9,8 +9,8 @@ from msgspec.structs import asdict, replace
 from weaklink.apps.simulation.controller_protocol import DebuggedPlan
 from weaklink.harness.base.durations import Nanos, parse_duration_flag
 from weaklink.harness.base.errors import UserError, suggest_spelling
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_info import driver_kind

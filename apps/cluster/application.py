@@ -20,13 +20,13 @@ from weaklink.apps.codes import AppErrorCode, AppGapCode
 from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
 from weaklink.harness.drivers.live.processes.scratch_directory import remove_tree
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.gaps import Gap
 
 FLUSH_TIMEOUT_S = 60.0
 # The runs of a sweep mostly wait, and aim at no role.

@@ -12,8 +12,8 @@ from weaklink.harness.base.errors import FaultError, UserError, suggest_spelling
 from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.nemesis.actions import CLIENTS, HealLinks
 from weaklink.nemesis.runtime.manual import InjectedFault, Side, describe_call
 

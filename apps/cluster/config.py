@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict
 
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
-from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem, GatewayClient
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.nemesis.actions import has_connection_faults
 
 if TYPE_CHECKING:

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.cluster.environment import ApplicationEnvironment
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.driver import LiveDriver, LiveRun, TracingRun
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import (
     DriverCommand,
     DriverConfig,
     InjectCommand,
     InvokeCommand,
 )
-from weaklink.harness.drivers.live.driver import LiveDriver, LiveRun, TracingRun
-from weaklink.harness.history.op import Op
 
 _SESSION_CLEANUP_TIMEOUT_S = 10.0
 

@@ -28,12 +28,12 @@ from weaklink.apps.intercept.steps import (
 from weaklink.apps.intercept.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.nemesis.actions import (
     CLIENTS,

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from weaklink.apps.intercept.certificates import add_trust_variables
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.apps.services.stubs.server import StubServers
-from weaklink.harness.contracts.external_system import LaunchSpec
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms.host import ProcessHandle
 from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
+from weaklink.harness.interfaces.external_system import LaunchSpec
 
 
 class ApplicationLauncher(ExternalLauncher):

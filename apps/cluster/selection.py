@@ -6,11 +6,11 @@ Every live run of external programs imports this module, so it imports the clust
 from __future__ import annotations
 
 from weaklink.apps.cluster.config import ApplicationConfig
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import SupportsOwnHosts
+from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.drivers.live.cluster_selection import ClusterSelector
 from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import SupportsOwnHosts
 from weaklink.nemesis.actions import ConnectionFault, ResetConnections
 
 

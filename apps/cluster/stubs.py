@@ -12,15 +12,15 @@ from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, Supports
 from weaklink.apps.services.stubs.options import CA_FILE_PLACEHOLDER
 from weaklink.apps.services.stubs.server import StubServers
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms.network_selection import select_network_class
 from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.nemesis.actions import ActionResult, ClockAction, DiskAction
 
 

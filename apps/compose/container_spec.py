@@ -12,8 +12,8 @@ from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.external_system import NodeAddress, SupportsOwnHosts
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress, SupportsOwnHosts
 
 FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
 CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.

@@ -6,9 +6,9 @@ import asyncio
 from contextlib import suppress
 from urllib.parse import unquote, urlsplit
 
-from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
-from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 _RETRY_DELAY_S = 0.02
 

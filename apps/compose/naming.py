@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from weaklink.apps.compose.loader import ComposeModel
 from weaklink.apps.compose.servers import find_endpoint
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.services.system import RESERVED_NAMES
+from weaklink.systems.programs.system import RESERVED_NAMES
 
 _NUMBERED = re.compile(r"(?!.*[-_]v\d+$)(.*?[a-z])([-_]?)(\d+)")  # `api-v2` is a version.
 

@@ -18,11 +18,11 @@ from weaklink.harness.base.options import (
     PositiveDuration,
     VariableName,
 )
-from weaklink.harness.client.requests import CommandArgv, HttpRequest
+from weaklink.harness.clients.requests import CommandArgv, HttpRequest
 from weaklink.harness.plan.schema import LogRules
-from weaklink.systems.services.client_config import ClientOptions
-from weaklink.systems.services.program_options import DumpOptions, HealthcheckOptions, RoleOptions
-from weaklink.systems.services.service_options import OneshotRequest, Replicas
+from weaklink.systems.programs.client_config import ClientOptions
+from weaklink.systems.programs.program_options import DumpOptions, HealthcheckOptions, RoleOptions
+from weaklink.systems.programs.service_options import OneshotRequest, Replicas
 
 Port = Annotated[int, Meta(ge=1, le=65_535)]
 RestartPolicy = Literal["always", "no"] | bool

@@ -55,10 +55,11 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
-from weaklink.harness.client.request_rendering import check_placeholders, render_text
-from weaklink.harness.client.requests import CommandArgv, HttpRequest, ServiceRequest
-from weaklink.harness.client.services import RequestTarget
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.request_rendering import check_placeholders, render_text
+from weaklink.harness.clients.requests import CommandArgv, HttpRequest, ServiceRequest
+from weaklink.harness.clients.services import RequestTarget
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
     NodeAddress,
@@ -69,7 +70,6 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
     node_url,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.external_validation import SupportsDriverCheck
 from weaklink.nemesis.actions import (
@@ -86,16 +86,16 @@ from weaklink.nemesis.actions import (
 from weaklink.nemesis.catalog import PACKET
 from weaklink.nemesis.validation.kinds import iter_known_faults
 from weaklink.systems.databases.options import EtcdOptions
-from weaklink.systems.services.cluster_steps import ClusterStep, ClusterSteps
-from weaklink.systems.services.group import ServiceGroup
-from weaklink.systems.services.placeholders import (
+from weaklink.systems.programs.cluster_steps import ClusterStep, ClusterSteps
+from weaklink.systems.programs.group import ServiceGroup
+from weaklink.systems.programs.placeholders import (
     PlaceholderValues,
     empty_placeholders,
     render_argv,
 )
-from weaklink.systems.services.program import ProgramSystem
-from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOptions
-from weaklink.systems.services.service_options import OneshotRequest
+from weaklink.systems.programs.program import ProgramSystem
+from weaklink.systems.programs.program_options import CLIENT_PORT, ProgramOptions
+from weaklink.systems.programs.service_options import OneshotRequest
 
 COMMON_SMTP_PORTS = (25, 465, 587, 1025, 2525)
 MIN_STARTUP_TIMEOUT = 60 * SECOND

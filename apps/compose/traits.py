@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.systems import SystemTraits
 
 

@@ -15,9 +15,9 @@ from weaklink.apps.services.building.workload_builder import ApplicationWorkload
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.gaps import Gap, mark_accepted
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.gaps import Gap, mark_accepted
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

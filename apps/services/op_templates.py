@@ -32,8 +32,8 @@ from weaklink.harness.base.options import (
     convert_options,
     raise_errors,
 )
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.contracts.workload import WorkloadOptions
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
+from weaklink.harness.interfaces.workload import WorkloadOptions
 
 GENERATED_PLACEHOLDER = re.compile(
     r"\{(?:([a-z_]\w*)=)?(unique|-?\d+\.\.-?\d+"

@@ -8,9 +8,9 @@ from msgspec import UNSET, to_builtins
 from msgspec.structs import asdict, replace
 
 from weaklink.apps.services.operation_report import OperationReport
-from weaklink.harness.client.request_codes import SUSPECTED_ERROR
-from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
+from weaklink.harness.clients.request_outcome import RequestOutcome
+from weaklink.harness.clients.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, INFO, OK, Op
 
 

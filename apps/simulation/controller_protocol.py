@@ -8,7 +8,9 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import (
     CheckHealthCommand,
     CompareReplicasCommand,
     DriverCommand,
@@ -18,8 +20,6 @@ from weaklink.harness.contracts.driver import (
     StopCommand,
     WakeCommand,
 )
-from weaklink.harness.drivers.live.platforms.host import ProcessSpec
-from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 
 # The environment variable that passes the user's PYTHONPATH to the controller.

@@ -44,21 +44,21 @@ from weaklink.harness.base.log import COMMAND_LOGGER, redact
 from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.capability_probe import check_can_drop_root
+from weaklink.harness.drivers.live.platforms.host import ProcessSpec
+from weaklink.harness.history import antithesis_assertions
+from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.interfaces.driver import (
     DriverConfig,
     DriverConfigHook,
     DriverResult,
     DriverStatus,
     InterpreterPort,
 )
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, all_node_ids
-from weaklink.harness.drivers.live.platforms import host_files
-from weaklink.harness.drivers.live.platforms.capability_probe import check_can_drop_root
-from weaklink.harness.drivers.live.platforms.host import ProcessSpec
-from weaklink.harness.history import antithesis_assertions
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 from weaklink.harness.store.run_directory import CHOICES_FILE
@@ -86,7 +86,7 @@ CONTROLLER_MODULE = "weaklink.apps.simulation.controller"
 PRELOADED_PACKAGES = (
     "weaklink.nemesis.faults.custom",
     "weaklink.checker.run.node_reports",
-    "weaklink.systems.services.system",
+    "weaklink.systems.programs.system",
     "weaklink.apps.services.workload.assembly",
     "weaklink.apps.cluster.driver",
     "weaklink.apps.cluster.selection",

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
 from weaklink.harness.base.options import Duration, Options, ScalarType
-from weaklink.harness.contracts.driver import ClockDrift
+from weaklink.harness.interfaces.driver import ClockDrift
 
 DEFAULT_START_TIME = 1_800_000_000 * SECOND  # 2027-01-15 08:00 UTC
 MAX_DEPTH = 3  # The scheduler's `DELAY_BY_LEVEL` has one delay for each level.

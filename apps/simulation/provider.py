@@ -16,9 +16,9 @@ from weaklink.harness.cluster.protocol import (
     SessionOutput,
     SupportsClusterSessions,
 )
-from weaklink.harness.contracts.driver import Driver, select_driver
-from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.driver import Driver, select_driver
+from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.driver_providers import DriverProvider
 from weaklink.nemesis.faults import REGISTRY as FAULTS

@@ -28,8 +28,8 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

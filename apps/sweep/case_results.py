@@ -15,7 +15,7 @@ from weaklink.apps.sweep.result import CaseResult
 from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, CaseRecord, find_case_record
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.signature import FailureSignature
 

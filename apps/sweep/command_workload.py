@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from weaklink.apps.plan_sections import COMMAND, OPERATIONS
 from weaklink.apps.services.properties.syntax import FIELD_REFERENCE
 from weaklink.apps.services.workload.command_options import CommandOptions
-from weaklink.harness.client.requests import HTTP_METHODS
+from weaklink.harness.clients.requests import HTTP_METHODS
 from weaklink.harness.plan.yaml_source import PlanNode, build_tree
 
 # The keys of a plan that were chosen for its previous workload.

@@ -10,7 +10,7 @@ from weaklink.apps.intercept.traffic import UndecodedTraffic
 from weaklink.apps.sweep.gaps import ObservedActivity
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.runner.executors.subprocess_run import run_timeout

@@ -26,7 +26,7 @@ from weaklink.apps.sweep.scenario_gaps import find_scenario_gaps
 from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, ServiceCoverage, SweepFinding
 from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.gaps import Gap, mark_accepted
+from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import SearchEvent

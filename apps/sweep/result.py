@@ -29,8 +29,8 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
     combine_exit_codes,
 )
-from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.report.text import junit
 from weaklink.harness.store.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.store.run_result import RunResult

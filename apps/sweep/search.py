@@ -35,10 +35,10 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.drivers.live.platforms.capability_probe import can_isolate_networks
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.executors.process_pool import preload_modules

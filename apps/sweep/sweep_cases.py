@@ -36,8 +36,8 @@ from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.apps.sweep.session_spec import CaseKind, RequestId
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.performance import PerformanceLimit, RunPhase
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.performance import PerformanceLimit, RunPhase
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import KILL, STEP

@@ -16,9 +16,9 @@ from bench.bugs.craq import patch_manager
 from bench.bugs.inject import INVARIANTS, liveness_bug, patch_node, rare_bug
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, WalRecord
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, WalRecord
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.craq.cluster_config import ChainConfig, ClusterLayout
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import TxnVote

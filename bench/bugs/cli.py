@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError, UserError, suggest
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
+from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import seeded_bugs
 from weaklink.harness.runner.building.plan_builder import is_runnable

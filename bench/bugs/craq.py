@@ -65,10 +65,10 @@ from bench.bugs.inject import (
 )
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.state_machine import Effect, Persist, Send
-from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
+from weaklink.harness.interfaces.state_machine import Effect, Persist, Send
+from weaklink.harness.interfaces.workload import SeededVariant, copy_with
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.chain_replica import SuccessorLink
 from weaklink.systems.craq.cluster_config import ChainConfig

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from bench.bugs.craq import patch_manager
 from bench.bugs.inject import patch_node, rare_bug
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.cluster_config import ChainConfig, ClusterLayout
 from weaklink.systems.craq.manager import ChainManager

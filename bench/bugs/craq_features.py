@@ -11,8 +11,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Persist, Send
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.cluster_config import ChainConfig, SlotMigration, key_to_slot
 from weaklink.systems.craq.manager import ChainManager

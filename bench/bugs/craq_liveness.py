@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from bench.bugs.craq import patch_manager
 from bench.bugs.inject import liveness_bug, patch_node
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.craq.chain_replica import SuccessorLink
 from weaklink.systems.craq.cluster_config import ChainConfig
 from weaklink.systems.craq.manager import ChainManager

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant, copy_with
+from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SAFETY, SeededVariant, copy_with
 
 INVARIANTS = "invariants"  # The check that inspects the nodes' internal state.
 

@@ -18,9 +18,9 @@ from bench.bugs.inject import (
     safety_bug,
 )
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, Persist
-from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Persist
+from weaklink.harness.interfaces.workload import SeededVariant, copy_with
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.follower import RaftFollower
 from weaklink.systems.raft.identity import FOUNDER, RaftIdentity

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from bench.bugs.inject import patch_state_machine, rare_bug
 from bench.bugs.raft import patch_raft
-from weaklink.harness.contracts.workload import SeededVariant
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.kv_state_machine import KvStateMachine
 from weaklink.systems.raft.message import RequestVote

@@ -16,7 +16,7 @@ from bench.bugs.inject import (
 )
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.workload import SeededVariant, copy_with
+from weaklink.harness.interfaces.workload import SeededVariant, copy_with
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.kv_message import KvWrite
 from weaklink.systems.raft.kv_state_machine import (

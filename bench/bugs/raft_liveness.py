@@ -7,8 +7,8 @@ from typing import Any
 from bench.bugs.inject import liveness_bug, make_subclass
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.progress import FollowerProgress
 from weaklink.systems.raft.reconfiguration import RaftReconfigurator, ReconfiguringLeader

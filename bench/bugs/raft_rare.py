@@ -17,9 +17,9 @@ from bench.bugs.inject import INVARIANTS, patch_node, patch_state_machine, rare_
 from bench.bugs.raft import patch_raft
 from bench.bugs.raft_kv_store import patch_lease
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import WalRecord
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import WalRecord
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.follower import RaftFollower
 from weaklink.systems.raft.kv_state_machine import (

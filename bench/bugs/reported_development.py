@@ -16,9 +16,9 @@ from bench.bugs.inject import INVARIANTS, liveness_bug, patch_node, rare_bug
 from bench.bugs.raft import patch_raft
 from bench.bugs.zookeeper import patch_client_link
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Message, Persist, PersistSnapshot
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Message, Persist, PersistSnapshot
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import CatchUpReply, LeaseRequest

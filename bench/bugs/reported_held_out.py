@@ -21,9 +21,9 @@ from bench.bugs.inject import (
 )
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, Message, Persist, Send
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Message, Persist, Send
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.message import LogSyncReply, LogSyncRequest, TruncateRecord
 from weaklink.systems.craq.node import CraqNode

@@ -18,8 +18,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

@@ -21,8 +21,8 @@ from bench.bugs.inject import (
     safety_bug,
 )
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.workload import SeededVariant, copy_with
 from weaklink.systems.raft.message import RaftEntry
 from weaklink.systems.zookeeper.client import SessionLink
 from weaklink.systems.zookeeper.data_tree import DataTree, MultiOp, Znode, ZnodeChange, split_path

@@ -10,7 +10,7 @@ from typing import Any
 from bench.bugs.inject import patch_node, patch_state_machine, rare_bug
 from bench.bugs.zookeeper_rare import AppliesLateDuplicates
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.workload import SeededVariant
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.zookeeper.message import ForwardedWrite, SessionTxn
 from weaklink.systems.zookeeper.server import LeaderSessionTracker, ZooKeeperServer
 

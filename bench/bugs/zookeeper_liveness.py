@@ -7,8 +7,8 @@ from typing import Any
 from bench.bugs.inject import liveness_bug, patch_node
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.workload import SeededVariant
 from weaklink.systems.raft.identity import RaftIdentity
 from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import EnrollReply

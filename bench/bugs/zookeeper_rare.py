@@ -13,10 +13,10 @@ from bench.bugs.raft import patch_raft
 from bench.bugs.raft_rare import ReusesTokens
 from bench.bugs.zookeeper import patch_client_link
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import fail
+from weaklink.harness.interfaces.state_machine import Message
+from weaklink.harness.interfaces.workload import SeededVariant, copy_with
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.leader import RaftLeader
 from weaklink.systems.raft.message import position_to_index

@@ -10,9 +10,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.client.composite_ops import AwaitEvent, PipelinedOps, RecipeSleep, SubOp
-from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant, Workload
+from weaklink.harness.clients.composite_ops import AwaitEvent, PipelinedOps, RecipeSleep, SubOp
 from weaklink.harness.history.op import INFO, OK, WATCH, Op, fail, ok
+from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SAFETY, SeededVariant, Workload
 from weaklink.workloads.zookeeper_recipes.barrier import BarrierParticipant, participant_names
 from weaklink.workloads.zookeeper_recipes.config_update import ConfigUpdateClient, PipelineSteps
 from weaklink.workloads.zookeeper_recipes.counter import CounterRecipeClient

@@ -17,8 +17,8 @@ from msgspec import Struct
 
 from weaklink.checker.transactions.isolation_levels import LEVELS, implied_levels
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner.run import run_plan
 

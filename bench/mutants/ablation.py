@@ -23,7 +23,7 @@ from bench.bugs.search import inject_bug
 from bench.mutants.comparison import SeededBugRef
 from bench.mutants.sample import FAULT_FREE_PLANS, ROOT
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.workload import CORRECT
+from weaklink.harness.interfaces.workload import CORRECT
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_plans_for_system

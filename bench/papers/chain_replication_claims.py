@@ -25,9 +25,9 @@ from bench.papers.experiment import (
     join_numbers,
 )
 from bench.papers.message_counts import count_messages
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 
 SEEDS = range(1, 11)
 CHAIN_LENGTHS = (3, 5, 7)

@@ -21,15 +21,15 @@ from weaklink.harness import api, generator as gen
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver import DriverResult
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.performance import RunPhase
-from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, OK, Op
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver import DriverResult
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.performance import RunPhase
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.build import load_plan

@@ -16,8 +16,8 @@ from bench.papers.experiment import (
     format_verdicts,
     get_p50_ms,
 )
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.performance import RunPhase
 
 SEEDS = range(1, 11)
 DELAY_MS = 50

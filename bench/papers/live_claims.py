@@ -26,7 +26,7 @@ from bench.papers.experiment import (
     ops_per_second,
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 BIN_WIDTH: Nanos = 200 * MS  # For plots.

@@ -13,15 +13,15 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.state_machine import (
     ClientStateMachine,
     Effect,
     NodeStateMachine,
     Send,
 )
-from weaklink.harness.contracts.system import DelegatingSystem, StateMachineSystem
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.system import DelegatingSystem, StateMachineSystem
 
 
 class MessageEvent(Struct, frozen=True, gc=False):

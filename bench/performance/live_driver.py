@@ -19,16 +19,16 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.history.history import encode_jsonl_line
+from weaklink.harness.history.op import INFO, OK, Op, invoke
+from weaklink.harness.interfaces.driver import (
     DriverCommand,
     DriverConfig,
     InvokeCommand,
     StopCommand,
     SystemSpec,
 )
-from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.history.history import encode_jsonl_line
-from weaklink.harness.history.op import INFO, OK, Op, invoke
 from weaklink.harness.runner.building import components
 
 ECHO_SYSTEM = "echo_system:system"

@@ -20,7 +20,7 @@ WORKER = """
 import sys, time
 from pathlib import Path
 from msgspec.structs import replace
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 

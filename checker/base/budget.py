@@ -25,8 +25,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.base.sizes import format_size
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 T = TypeVar("T")
 

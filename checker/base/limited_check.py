@@ -20,9 +20,9 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import stable_exception_name
-from weaklink.harness.contracts.checker import CheckResult, CheckStages, Detail
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.interfaces.checker import CheckResult, CheckStages, Detail
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 T = TypeVar("T")
 

@@ -17,7 +17,12 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import WATCH, Op
+from weaklink.harness.history.values import to_json_data
+from weaklink.harness.interfaces.checker import (
     Anomaly,
     CheckResult,
     ClientPeriod,
@@ -27,12 +32,7 @@ from weaklink.harness.contracts.checker import (
     Verdict,
     name_operations,
 )
-from weaklink.harness.contracts.findings import BaseFindingCode, Finding
-from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import WATCH, Op
-from weaklink.harness.history.values import to_json_data
+from weaklink.harness.interfaces.findings import BaseFindingCode, Finding
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     find_fault_and_epoch_intervals,

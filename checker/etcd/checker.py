@@ -24,8 +24,6 @@ from weaklink.checker.etcd.violation import HEADLINES, EtcdDiscrepancy, serializ
 from weaklink.checker.etcd.watch import EtcdWatchChecker
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formats.etcd_report import (
     PUT,
     EtcdReport,
@@ -34,6 +32,8 @@ from weaklink.harness.history.formats.etcd_report import (
     report_from_history,
 )
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 BUDGET_CHECK_INTERVAL = 256  # Steps between two checks of the budget.
 

@@ -9,7 +9,6 @@ from msgspec import Struct
 from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formats.etcd_report import (
     DELETE,
     PUT,
@@ -27,6 +26,7 @@ from weaklink.harness.history.formats.etcd_report import (
     ValueOrHash,
     WatchRequest,
 )
+from weaklink.harness.interfaces.findings import FindingCode
 
 # The headline for a violation of each guarantee. The watch guarantees have etcd's own names.
 HEADLINES = {

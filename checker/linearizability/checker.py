@@ -35,7 +35,13 @@ from weaklink.checker.linearizability.explain.messages.undecided import (
 )
 from weaklink.checker.models.base import PRECONDITION_FAILED, Model, as_model, is_bundled
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history import formatting
+from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures
+from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import INVOKE
+from weaklink.harness.history.values import to_json_data, value_key
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     CheckResult,
     CheckStages,
@@ -43,13 +49,7 @@ from weaklink.harness.contracts.checker import (
     StagedChecker,
     Verdict,
 )
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.history import formatting
-from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures
-from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import INVOKE
-from weaklink.harness.history.values import to_json_data, value_key
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 # Takes the numbers of decided keys and of all keys.
 KeyProgressCallback = Callable[[int, int], None]

@@ -18,11 +18,11 @@ from weaklink.checker.models.base import (
     find_invalid_op,
 )
 from weaklink.checker.models.kv import STRING_MODEL_NAMES
-from weaklink.harness.contracts.checker import Anomaly, CheckBudget, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 from weaklink.harness.history.values import freeze, value_key, values_equal
+from weaklink.harness.interfaces.checker import Anomaly, CheckBudget, Verdict
 
 # These models take the initial value as an argument. The others are filled by an operation.
 REGISTER_MODELS = (

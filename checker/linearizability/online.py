@@ -22,10 +22,10 @@ from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import ViolationAlarm
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import ViolationAlarm
 
 MIN_COMPLETIONS_PER_CHECK = 8  # Per key.
 GROWTH_DIVISOR = 64  # A key is rechecked after growing by 1/GROWTH_DIVISOR.

@@ -27,10 +27,10 @@ from weaklink.checker.linearizability.search.lazy_insert import PUT_OPERATIONS
 from weaklink.checker.linearizability.search.state_table import ILLEGAL
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, as_model
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
-from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import to_json_data, value_key
+from weaklink.harness.interfaces.checker import CheckBudget
 
 MIN_STALL_CONFIGS = 200  # The search has stalled after this many configurations without progress.
 SLICES_PER_PREFIX_CHECK = 200

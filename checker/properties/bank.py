@@ -26,10 +26,10 @@ from weaklink.checker.properties.per_key_base import (
     require_distinct_names,
     serialize_op,
 )
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
+from weaklink.harness.interfaces.findings import FindingCode
 
 UNKNOWN_ACCOUNT = "unexpected-key"
 NULL_BALANCE = "nil-balance"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from weaklink.harness.analysis.ledger import get_ledger
-from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.service_check import RunStage
 
 
 def find_replica_inspections(history: History) -> frozenset[int]:

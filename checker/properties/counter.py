@@ -14,9 +14,9 @@ from weaklink.checker.properties.per_key_base import (
     KeyResult,
     parse_amount,
 )
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_SHOWN_ADDS = 5  # The last ones before a read that is too low.
 

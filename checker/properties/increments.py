@@ -19,8 +19,8 @@ from weaklink.checker.properties.sum_changes import (
     UnexplainedChange,
     find_unexplained_change,
 )
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.interfaces.findings import FindingCode
 
 REMEDY = (
     "If the system does not promise that its reads agree with each other, set "

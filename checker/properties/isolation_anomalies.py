@@ -38,17 +38,17 @@ from weaklink.checker.properties.per_key_base import (
     serialize_op,
     sort_values,
 )
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import Op
+from weaklink.harness.history.values import value_key, values_equal
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     CheckResult,
     DependencyEdge,
     name_operations,
 )
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history import formatting
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import Op
-from weaklink.harness.history.values import value_key, values_equal
+from weaklink.harness.interfaces.findings import FindingCode
 
 
 def _name_calls(*calls: Call) -> list[str]:

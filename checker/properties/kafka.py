@@ -34,10 +34,10 @@ from weaklink.checker.properties.per_key_base import (
     sort_values,
 )
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
+from weaklink.harness.interfaces.findings import FindingCode
 
 TXN_OPS = ("send", "poll", "txn")
 UNCHECKED_OPS = ("crash", "debug-topic-partitions", "commit_offsets", "list_committed_offsets")

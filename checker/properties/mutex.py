@@ -19,9 +19,9 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation, format_p
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MIN_REJECTIONS_IF_STUCK = 20  # Rejected acquires needed to conclude that the lock is stuck.
 

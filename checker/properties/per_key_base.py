@@ -18,8 +18,6 @@ from weaklink.checker.base.violation import (
     result_from_violations,
 )
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -31,6 +29,8 @@ from weaklink.harness.history.values import (
     value_key,
     values_equal,
 )
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MAX_LISTED_ERRORS = 32  # Per type of error. All errors are still counted.
 

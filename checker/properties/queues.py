@@ -25,11 +25,11 @@ from weaklink.checker.properties.per_key_base import (
     read_elements,
     sort_values,
 )
-from weaklink.harness.contracts.checker import DependencyEdge
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import DependencyEdge
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # Errors that mean that the queue was empty.
 NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(

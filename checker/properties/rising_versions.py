@@ -21,10 +21,10 @@ from weaklink.checker.models.register import (
     interpret_failed_cas,
     is_pair,
 )
-from weaklink.harness.contracts.checker import CheckBudget, CheckStages, StagedChecker
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import freeze, values_equal
+from weaklink.harness.interfaces.checker import CheckBudget, CheckStages, StagedChecker
 
 _UPDATES = frozenset({"write", "put", "cas"})
 

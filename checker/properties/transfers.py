@@ -20,10 +20,10 @@ from weaklink.checker.properties.sum_changes import (
     UnexplainedChange,
     find_unexplained_change,
 )
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name
+from weaklink.harness.interfaces.findings import FindingCode
 
 REMEDY = (
     "If the system may return old balances, or lose whole transfers, set `stale_reads: true` in "

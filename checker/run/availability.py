@@ -27,12 +27,12 @@ from weaklink.harness.analysis.outages import (
     list_measured_requests,
 )
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import Outcome
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.service_check import MIN_RECOVERY_TIME, RecoveryRule
+from weaklink.harness.clients.served import Outcome
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME, RecoveryRule
 from weaklink.nemesis.recorded.intervals import (
     find_disturbed_periods,
     find_fault_attempts,

@@ -13,7 +13,9 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, INFO, Op
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     Checker,
     CheckStages,
@@ -22,8 +24,6 @@ from weaklink.harness.contracts.checker import (
     iter_check_stages,
     worst_verdict,
 )
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, INFO, Op
 from weaklink.nemesis.catalog import RESTORE
 from weaklink.nemesis.recorded.intervals import nemesis_events
 

@@ -20,14 +20,14 @@ from weaklink.harness.analysis.fault_traffic import (
 )
 from weaklink.harness.analysis.ledger import LedgerEntry
 from weaklink.harness.base.durations import MS
-from weaklink.harness.client.read_ops import READ_OPS, is_read
-from weaklink.harness.client.served import PLAIN_READ_OPS
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.clients.read_ops import READ_OPS, is_read
+from weaklink.harness.clients.served import PLAIN_READ_OPS
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.nemesis.catalog import DataEffect, find_recorded_type
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, RecordedEpisode, find_episodes
 from weaklink.nemesis.recorded.intervals import (

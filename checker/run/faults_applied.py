@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
 from weaklink.harness.analysis.operation_counts import count_operations
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import resolve_count
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, find_fault_kind

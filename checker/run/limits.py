@@ -22,13 +22,13 @@ from weaklink.harness.analysis.outages import (
 from weaklink.harness.analysis.performance import MIN_REQUESTS, find_percentile
 from weaklink.harness.analysis.phases import IMPRECISION_REASON, PhasedRequests, split_into_phases
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
-from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import Gap, GapCode
+from weaklink.harness.interfaces.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.recorded.intervals import find_fault_attempts, find_fault_intervals
 
 MIN_SUCCESSES = 5  # A throughput is measured if this many operations succeeded, or should have.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from weaklink.harness.analysis.ledger import LedgerEntry
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import may_block
+from weaklink.harness.clients.served import may_block
 
 PROMPT_FRACTION = 10  # A request is prompt if it is served within a tenth of the limit.
 

@@ -19,11 +19,13 @@ from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_led
 from weaklink.harness.analysis.outages import find_failure_series
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import truncate_middle
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import Outcome, is_local, may_block
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.service_check import (
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.served import Outcome, is_local, may_block
+from weaklink.harness.history.formatting import format_value, join_with_conjunction
+from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import Gap, GapCode
+from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,
     SERVICE_TIMEOUT,
@@ -32,8 +34,6 @@ from weaklink.harness.contracts.service_check import (
     ServiceFailure,
     ServiceSymptom,
 )
-from weaklink.harness.history.formatting import format_value, join_with_conjunction
-from weaklink.harness.history.history import History
 from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes, find_last_member_change
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.episodes import find_episodes

@@ -12,13 +12,16 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.harness.analysis.ledger import get_ledger, list_workload_calls
-from weaklink.harness.client.served import (
+from weaklink.harness.clients.served import (
     PLAIN_READ_OPS,
     WRITING_TXN,
     classify_operation,
     is_read_micro_op,
 )
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     Checker,
     CheckStages,
@@ -26,11 +29,8 @@ from weaklink.harness.contracts.checker import (
     Verdict,
     iter_check_stages,
 )
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.service_check import RunStage
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
-from weaklink.harness.history.history import History
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
 
 _MANY_ATTEMPTS = 20

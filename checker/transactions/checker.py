@@ -72,7 +72,10 @@ from weaklink.checker.transactions.solver import (
 )
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history import formatting
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, OK, OP_TYPES
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     CheckResult,
     CheckStages,
@@ -81,11 +84,8 @@ from weaklink.harness.contracts.checker import (
     Verdict,
     worst_verdict,
 )
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.service_check import RunStage
-from weaklink.harness.history import formatting
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, OK, OP_TYPES
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.service_check import RunStage
 
 DEFAULT_LEVEL = STRICT_SERIALIZABLE.name
 MAX_READ_INTERPRETATIONS = 200  # combinations to try for reads that may have seen the initial value

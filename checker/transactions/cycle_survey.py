@@ -29,7 +29,7 @@ from weaklink.checker.transactions.micro_ops import INITIAL_WRITER, Column, Tran
 from weaklink.checker.transactions.proof_statements import ProofWriter
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_TRANSACTIONS = 100_000  # Later ones are not searched.
 MAX_SUCCESSORS = 8  # of one version. Without a limit, the graph could have quadratic size.

@@ -61,8 +61,8 @@ from weaklink.checker.transactions.reads_from import (
     previous_marked_row,
 )
 from weaklink.checker.transactions.solver import LevelResult
-from weaklink.harness.contracts.checker import CheckBudget, Verdict
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
+from weaklink.harness.interfaces.checker import CheckBudget, Verdict
 
 MAX_RETRACTIONS = 10  # After this many cycles that depend on assumptions, none is made any more.
 MAX_CASES = 200  # Resolutions to try, in order to confirm one cycle.

@@ -29,9 +29,9 @@ from weaklink.checker.transactions.proof_statements import (
 )
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import DependencyEdge, ProofStatement
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call
+from weaklink.harness.interfaces.checker import DependencyEdge, ProofStatement
+from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_STEPS_IN_MESSAGE = 6  # The proof has all steps of a longer cycle.
 

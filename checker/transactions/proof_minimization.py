@@ -8,7 +8,7 @@ from weaklink.checker.transactions.isolation_levels import SESSION_LEVELS, Isola
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.checker.transactions.session_guarantees import check_session_level
 from weaklink.checker.transactions.solver import LevelResult, check_level
-from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_TXNS_TO_MINIMIZE = 50  # A proof with more transactions is not minimized.
 

@@ -49,7 +49,7 @@ from weaklink.checker.transactions.micro_ops import INITIAL_WRITER
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.checker.transactions.solver import LevelResult, check_level
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import CheckBudget, Verdict
+from weaklink.harness.interfaces.checker import CheckBudget, Verdict
 
 _OPS_PER_BUDGET_POLL = 1000
 

@@ -51,8 +51,8 @@ from weaklink.checker.transactions.isolation_levels import (
     implied_levels,
 )
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly, ReadsFrom
-from weaklink.harness.contracts.checker import CheckBudget, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.checker import CheckBudget, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MAX_INITIAL_SWAPS = 5  # writer swaps to try before any inference
 MAX_SWAPS = 300  # writer swaps to try before each guess

@@ -64,16 +64,16 @@ from weaklink.checker.zookeeper.write_matching import (
 )
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     CheckResult,
     CheckStages,
     Detail,
     StagedChecker,
 )
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.findings import FindingCode
 
 WATCH_CLAUSES = tuple(f"W{i}" for i in range(1, 7))
 CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *WATCH_CLAUSES)

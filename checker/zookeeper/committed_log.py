@@ -22,13 +22,13 @@ from weaklink.checker.zookeeper.request import (
     has_valid_args,
 )
 from weaklink.harness.base.errors import HistoryError, SourceLocation
-from weaklink.harness.contracts.checker import QuotedLogEntry
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import INVOKE, Op, error_code
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.interfaces.checker import QuotedLogEntry
 
 ZXID_INDEX_MASK = 0xFFFFFFFF  # The bits of a zxid that hold the entry's log index.
 COMPARED_FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")

@@ -35,10 +35,10 @@ from weaklink.checker.zookeeper.request import (
 from weaklink.checker.zookeeper.session_order import REGISTER_OPS, SessionChains
 from weaklink.checker.zookeeper.tree_model import CHILD, DATA_EVENTS, DELETED, ReplayTree
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, group_by_session
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Detail, Verdict
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Detail, Verdict
+from weaklink.harness.interfaces.findings import FindingCode
 
 LINEARIZABLE = "linearizable"
 ZOOKEEPER = "zookeeper"

@@ -55,11 +55,11 @@ from weaklink.checker.zookeeper.tree_model import (
     update_paths,
 )
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, matches_entry
-from weaklink.harness.contracts.checker import QuotedLogEntry
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.op import error_code
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import QuotedLogEntry
+from weaklink.harness.interfaces.findings import FindingCode
 
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.

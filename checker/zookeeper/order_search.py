@@ -33,9 +33,9 @@ from weaklink.checker.zookeeper.search_proof import find_contradiction, prove_by
 from weaklink.checker.zookeeper.session_order import SessionChains, SessionStep, StoreSnapshot
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MAX_CONFIGS = 2_000_000  # About 1 GB of memory.
 MAX_MINIMIZATION_CONFIGS = 20_000  # For each attempt to leave requests out of a counterexample.

@@ -30,8 +30,8 @@ from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall, format_requ
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import MS, Nanos, format_duration
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.interfaces.findings import FindingCode
 
 SESSION_EXPIRED_EARLY = ConsistencyRule(
     FindingCode.SESSION_EXPIRED_EARLY,

@@ -64,9 +64,9 @@ from weaklink.checker.zookeeper.watch_rules import (
     watch_target,
 )
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.formatting import format_zxid, pluralize
 from weaklink.harness.history.op import WATCH, Op
+from weaklink.harness.interfaces.gaps import Gap, GapCode
 
 NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # A read that failed with these set no watch.
 

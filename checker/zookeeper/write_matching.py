@@ -30,13 +30,13 @@ from weaklink.checker.zookeeper.request import (
 )
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import create_flags, list_sub_ops
-from weaklink.harness.contracts.checker import QuotedLogEntry
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op, error_code
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.interfaces.checker import QuotedLogEntry
+from weaklink.harness.interfaces.findings import FindingCode
 
 ENTRY_TYPES_BY_OP = {
     "write": ("create", "setData"),

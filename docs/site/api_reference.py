@@ -18,10 +18,10 @@ SECTIONS = {
     "Searches": ("harness.search",),
     "Histories": ("harness.history", "harness.store"),
     "Models": ("checker.models",),
-    "Checkers": ("checker", "harness.contracts.checker", "harness.contracts.findings"),
-    "Adapters for external systems": ("harness.contracts.external_system",),
+    "Checkers": ("checker", "harness.interfaces.checker", "harness.interfaces.findings"),
+    "Adapters for external systems": ("harness.interfaces.external_system",),
     "Faults": ("nemesis",),
-    "Systems, clients and workloads": ("harness.contracts", "harness.client"),
+    "Systems, clients and workloads": ("harness.interfaces", "harness.clients"),
     "Options, durations and errors": ("harness",),
     "Testing applications": ("apps",),
 }

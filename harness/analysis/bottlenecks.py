@@ -26,11 +26,11 @@ from weaklink.harness.analysis.performance import (
 )
 from weaklink.harness.analysis.phases import PhasedRequests, PhasePeriod, RequestSample
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.contracts.performance import RunPhase
-from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.performance import RunPhase
+from weaklink.harness.interfaces.service_check import RunStage
 
 MIN_FORWARDING_COST = 1.1  # Of a latency to that at the leader.
 # A latency beyond this multiple of the forwarded requests' median has another cause, like a fault.

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import ROLE_TARGETS
 from weaklink.nemesis.recorded.intervals import FaultInterval, parse_role_report
 

@@ -8,9 +8,9 @@ from operator import attrgetter
 
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import is_local
-from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.clients.served import is_local
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.recorded.episodes import RecordedEpisode
 from weaklink.nemesis.recorded.intervals import FaultInterval
 

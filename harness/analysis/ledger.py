@@ -15,20 +15,20 @@ from weakref import WeakKeyDictionary
 from msgspec import Struct, ValidationError, convert
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import (
+from weaklink.harness.clients.served import (
     Outcome,
     classify_operation,
     classify_outcome,
     identify_error,
 )
-from weaklink.harness.contracts.service_check import (
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.service_check import (
     SERVICE_REPORT_F,
     STAGE_F,
     RunStage,
     ServiceReport,
 )
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.recorded.episodes import EPISODE_START_F
 
 

@@ -14,14 +14,14 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.phases import PhasedRequests, PhasePeriod, RequestSample
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.performance import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.performance import (
     BusyTimeCounters,
     MessageCounters,
     NodeActivity,
     NodeResource,
     RunPhase,
 )
-from weaklink.harness.history.node_state import NodeId
 
 MIN_REQUESTS = {50: 5, 95: 20, 99: 100, 100: 1}  # What each percentile needs.
 

@@ -15,11 +15,11 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.ledger import LedgerEntry, find_interruptions, get_ledger
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import Outcome
-from weaklink.harness.contracts.performance import RunPhase
-from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.clients.served import Outcome
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
+from weaklink.harness.interfaces.performance import RunPhase
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import find_disturbed_periods, find_fault_intervals
 

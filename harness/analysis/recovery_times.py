@@ -26,7 +26,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.client.served import Outcome
+from weaklink.harness.clients.served import Outcome
 from weaklink.harness.history.history import History
 from weaklink.nemesis.catalog import KILL, FaultScope
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES, FaultInterval, nemesis_events

@@ -7,10 +7,10 @@ from msgspec.structs import astuple
 
 from weaklink.harness.analysis.ledger import find_interruptions, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import is_local
-from weaklink.harness.contracts.driver import PROMPT_RESPONSE
-from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.clients.served import is_local
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.driver import PROMPT_RESPONSE
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 

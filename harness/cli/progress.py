@@ -13,15 +13,15 @@ from msgspec import ValidationError, convert
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.nemesis.catalog import find_fault_kind, get_fault_name
 from weaklink.nemesis.recorded.episodes import EPISODE_END_F, EPISODE_START_F, EpisodeStart
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.driver import DriverStatus
+    from weaklink.harness.interfaces.driver import DriverStatus
     from weaklink.harness.plan.schema import Plan
 
 # Between progress lines in a pipe. They only show the reader of a log that the command is alive.

@@ -24,14 +24,14 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.contracts.checker import Verdict, format_log_excerpts
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.antithesis_assertions import (
     AssertionCoverage,
     find_uncovered_assertions,
     merge_coverage,
 )
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.interfaces.checker import Verdict, format_log_excerpts
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts

@@ -26,16 +26,16 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.project_imports import make_import_variables
-from weaklink.harness.client.services import AuxiliarySystem
+from weaklink.harness.clients.services import AuxiliarySystem
 from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, SessionCall, SessionReply
-from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsOwnHosts
-from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem, SupportsOwnHosts
+from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE

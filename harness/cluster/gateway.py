@@ -18,7 +18,6 @@ from weaklink.harness.cluster.protocol import (
     SessionReply,
     TunnelOpen,
 )
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.platforms.port_reservation import (
@@ -27,6 +26,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
 )
 from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 T = TypeVar("T")
 OPEN_FILES_PER_PORT = 3

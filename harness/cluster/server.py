@@ -23,9 +23,9 @@ from weaklink.harness.cluster.protocol import (
     SupportsClusterSessions,
 )
 from weaklink.harness.cluster.session import BaseClusterSession, build_config, open_session
-from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.interfaces.driver import select_driver
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.runner.building.packages import RunPackages
 

@@ -27,16 +27,16 @@ from weaklink.harness.cluster.protocol import (
     SessionReply,
     TunnelOpen,
 )
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem, node_url
-from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.drivers.live.platforms.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem, node_url
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner.building import components

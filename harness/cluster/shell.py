@@ -14,15 +14,15 @@ from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.log import redacting
 from weaklink.harness.cluster.frontend import ProtocolFrontend
-from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
-from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
-from weaklink.harness.contracts.system import System, is_import_path
-from weaklink.harness.contracts.workload import omit_znode_delete
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.platforms.namespaces.hosts import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
+from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
+from weaklink.harness.interfaces.system import System, is_import_path
+from weaklink.harness.interfaces.workload import omit_znode_delete
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

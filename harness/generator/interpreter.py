@@ -5,13 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import (
-    DriverCommand,
-    InjectCommand,
-    InvokeCommand,
-    StopCommand,
-    WakeCommand,
-)
 from weaklink.harness.generator.base import (
     DRIVER_REQUEST,
     FOREVER,
@@ -37,6 +30,13 @@ from weaklink.harness.history.op import (
     Op,
     ProcessId,
     observation,
+)
+from weaklink.harness.interfaces.driver import (
+    DriverCommand,
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
+    WakeCommand,
 )
 
 _GENERATOR_OBSERVATIONS = (*NODE_REPORT_FS, EVENT_LIMIT_F)  # By `f`. Generators see only these.

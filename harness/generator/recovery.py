@@ -9,8 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import classify_outcome, is_local
-from weaklink.harness.contracts.driver import PROMPT_RESPONSE
+from weaklink.harness.clients.served import classify_outcome, is_local
 from weaklink.harness.generator.base import (
     FOREVER,
     NOTHING,
@@ -24,6 +23,7 @@ from weaklink.harness.generator.base import (
 )
 from weaklink.harness.generator.threads import clients, nemesis
 from weaklink.harness.history.op import NEMESIS, Op
+from weaklink.harness.interfaces.driver import PROMPT_RESPONSE
 
 
 class RecoveryObserver(Protocol):

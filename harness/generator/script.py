@@ -10,7 +10,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.driver import DriverCommand
 from weaklink.harness.generator.base import (
     DRIVER_REQUEST,
     NEW_CLIENTS,
@@ -27,6 +26,7 @@ from weaklink.harness.generator.base import (
 from weaklink.harness.generator.timing import synchronize
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op
+from weaklink.harness.interfaces.driver import DriverCommand
 
 ResultT = TypeVar("ResultT")
 # Yields generators. It is resumed when each is exhausted, and no operation is pending.

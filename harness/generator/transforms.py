@@ -9,8 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import Outcome, classify_outcome
-from weaklink.harness.contracts.driver import NODE_LOST
+from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.base import (
     LOG,
     NOTHING,
@@ -24,6 +23,7 @@ from weaklink.harness.generator.base import (
     to_generator,
 )
 from weaklink.harness.history.op import NEMESIS, OK, Op, ProcessId, invoke
+from weaklink.harness.interfaces.driver import NODE_LOST
 
 
 class MapGenerator(WrapperGenerator, frozen=True):

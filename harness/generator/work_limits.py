@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.served import classify_outcome
+from weaklink.harness.clients.served import classify_outcome
 from weaklink.harness.generator.base import (
     NOTHING,
     PENDING,

@@ -104,7 +104,7 @@ class Op(Struct, frozen=True, gc=False):
 
     @property
     def spellings(self) -> Sequence[str]:
-        """The spellings that a completion records. See `harness.contracts.features`."""
+        """The spellings that a completion records. See `harness.interfaces.features`."""
         names = self.report.get(SPELLINGS_REPORT) if isinstance(self.report, dict) else None
         return list(map(str, names)) if isinstance(names, list) else ()
 

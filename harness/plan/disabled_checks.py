@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from weaklink.harness.base.options import dump_options
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import DisabledCheck, Plan
 
 

@@ -17,7 +17,7 @@ from weaklink.harness.base.options import (
     PositiveDuration,
     ScalarType,
 )
-from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
+from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
 from weaklink.nemesis.catalog import FAULT_TYPES, PROGRAM_FAULTS, STALL
 
 MAX_NODES = 100

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from weaklink.harness.base.options import OneOrMany, Options
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.performance import RunPhase
 
 ALL_OPERATIONS = "all"
 

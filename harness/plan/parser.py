@@ -21,7 +21,7 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.options import OptionCode, OptionError, Options, convert_fields
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.declared_secrets import check_declared_secrets
 from weaklink.harness.plan.matrix import MatrixCell, PlanMatrix
 from weaklink.harness.plan.matrix_options import MatrixDisplay

@@ -30,14 +30,14 @@ from weaklink.harness.base.options import (
     dump_options,
 )
 from weaklink.harness.base.suggestions import find_misspelling
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.gaps import list_gap_codes
-from weaklink.harness.contracts.performance import PerformanceLimit
-from weaklink.harness.contracts.service_time import ServiceTimes
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.gaps import list_gap_codes
+from weaklink.harness.interfaces.performance import PerformanceLimit
+from weaklink.harness.interfaces.service_time import ServiceTimes
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.fuzz_options import MAX_NODES, NO_FUZZ_OPTIONS, FuzzOptions
 from weaklink.harness.plan.kind import STANDARD_KIND, PlanKind
 from weaklink.harness.plan.matrix_options import MatrixDisplay

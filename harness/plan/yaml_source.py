@@ -22,7 +22,7 @@ from weaklink.harness.base.input_limits import (
 )
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionCode, OptionPath, describe_value, format_path
-from weaklink.harness.contracts.system import plugin_import_path
+from weaklink.harness.interfaces.system import plugin_import_path
 
 if TYPE_CHECKING:
     import yaml

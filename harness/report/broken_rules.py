@@ -6,8 +6,8 @@ says which order was required.
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.checker import Anomaly
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.interfaces.checker import Anomaly
+from weaklink.harness.interfaces.findings import FindingCode
 
 _RULES: dict[str, tuple[FindingCode, ...]] = {
     # Registers and versions

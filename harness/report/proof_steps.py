@@ -8,8 +8,6 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.checker import Anomaly, DependencyEdge, name_operations
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import (
     READ_OPS,
     format_call_label,
@@ -23,6 +21,8 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge, name_operations
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.report.swimlanes import describe_observation
 
 # Labels are wrapped, and a proof may depend on any part of a value, so little is left out.

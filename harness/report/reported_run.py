@@ -10,10 +10,10 @@ from msgspec import Struct
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.checker import Anomaly, CheckResult
-from weaklink.harness.contracts.server_settings import DatabaseSettings
-from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Anomaly, CheckResult
+from weaklink.harness.interfaces.server_settings import DatabaseSettings
+from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.replay_result import ReplayResult

@@ -10,10 +10,10 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, WATCH, Op
+from weaklink.harness.interfaces.checker import Anomaly
 
 MAX_COUNTEREXAMPLE_OPS = 12
 WATCH_EVENT_MARK = "event"

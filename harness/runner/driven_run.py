@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.checker import ViolationAlarm
-from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import ViolationAlarm
+from weaklink.harness.interfaces.driver import DriverResult
 
 
 class DrivenRun(Struct, frozen=True):

@@ -17,16 +17,16 @@ from weaklink.harness.base.durations import SECOND, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.log import redacting
-from weaklink.harness.client.padding import strip_padding
-from weaklink.harness.contracts.checker import OnlineChecker, ViolationAlarm
-from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, DriverStatus
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import StateMachineSystem
+from weaklink.harness.clients.padding import strip_padding
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import OnlineChecker, ViolationAlarm
+from weaklink.harness.interfaces.driver import DriverConfigHook, DriverResult, DriverStatus
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build

@@ -12,7 +12,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan

@@ -15,8 +15,8 @@ from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.driver_kind import DriverCapabilities
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.reported_run import ReportedRun

@@ -27,19 +27,19 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.package_codes import PACKAGE_CODES
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverConfig, DriverResult
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.findings import list_remedies
-from weaklink.harness.contracts.gaps import Gap, mark_accepted
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.driver import DriverConfig, DriverResult
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.findings import list_remedies
+from weaklink.harness.interfaces.gaps import Gap, mark_accepted
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import PinnedClients, Plan

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner.building.host_faults import explain_unavailable_fault
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import INFO, OK
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan

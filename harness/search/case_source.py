@@ -7,7 +7,7 @@ from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention

@@ -8,8 +8,8 @@ from itertools import count
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.publishing.matrices import MatrixCollector

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from weaklink.harness.analysis.event_coverage import AimedFault, EventCoverage
-from weaklink.harness.contracts.system import StateMachineSystem
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.store.run_result import RunResult

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.kind import PlanKind, load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.executors.execution import ExecutorConfig

@@ -11,8 +11,8 @@ from msgspec import json
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError, suggest_spelling
-from weaklink.harness.contracts.guarantees import Guarantee
-from weaklink.harness.contracts.system import StateMachineSystem, System, short_name
+from weaklink.harness.interfaces.guarantees import Guarantee
+from weaklink.harness.interfaces.system import StateMachineSystem, System, short_name
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import DEFAULT_NODES, Plan
 from weaklink.harness.runner.building.build import load_built_plan

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.options import OptionCode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.guarantees import SettingRange
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.guarantees import SettingRange
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.plan_builder import PlanBuilder, is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.page.run_page import link_shrunk_run

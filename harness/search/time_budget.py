@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from weaklink.harness.analysis.time_use import TimeUse
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.store.run_result import RunResult
 
 # The limit for each failure.

@@ -13,7 +13,7 @@ from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, is_internal_name
-from weaklink.harness.contracts.findings import Finding, IdentityValue
+from weaklink.harness.interfaces.findings import Finding, IdentityValue
 from weaklink.harness.store.signature import normalize_message
 
 # Fixed by POSIX, so they also hold on remote hosts.

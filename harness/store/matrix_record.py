@@ -17,7 +17,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.store.run_directory import (

@@ -19,9 +19,9 @@ from msgspec import Struct, json
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.stdio_node import StdioMessage
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.interfaces.stdio_node import StdioMessage
 from weaklink.harness.store.run_directory import safe_read_bytes
 
 MESSAGES_FILE = "messages.jsonl.gz"

@@ -12,16 +12,16 @@ from typing import Any, get_args
 from msgspec import Struct, structs
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.formatting import describe_call, describe_invocation, pluralize
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     CompleteOp,
     Effect,
     Message,
     RecordObservation,
     ReportState,
 )
-from weaklink.harness.history.formatting import describe_call, describe_invocation, pluralize
-from weaklink.harness.history.history import Call
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.store.recording import MessageOutcome
 
 # The kinds of input.

@@ -9,7 +9,9 @@ from pathlib import Path
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     CompactWal,
     CompleteOp,
     Persist,
@@ -17,8 +19,6 @@ from weaklink.harness.contracts.state_machine import (
     RecordObservation,
     ReportState,
 )
-from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.store.recorded_steps import (
     INVOKE,
     MAX_BRIEF_WIDTH,

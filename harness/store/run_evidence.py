@@ -10,7 +10,7 @@ from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.analysis.role_changes import RoleChange
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import DisabledCheck
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome
 

@@ -19,7 +19,9 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.antithesis_assertions import AssertionCoverage
+from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.interfaces.checker import (
     CheckResult,
     Detail,
     LogExcerpt,
@@ -27,12 +29,10 @@ from weaklink.harness.contracts.checker import (
     Verdict,
     apply_gaps,
 )
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding, FindingCode, list_remedies
-from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.server_settings import DatabaseSettings
-from weaklink.harness.history.antithesis_assertions import AssertionCoverage
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.findings import Finding, FindingCode, list_remedies
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause

@@ -17,16 +17,16 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.state_machine import (
     CompactWal,
     CompleteOp,
     Persist,
     PersistSnapshot,
     RecordObservation,
 )
-from weaklink.harness.history.history import Call
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
 from weaklink.harness.store.recorded_steps import (
     START,
     CollectionSize,

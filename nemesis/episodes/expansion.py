@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.stdio_node import StdioSystem
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.standard import (

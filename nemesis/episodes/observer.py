@@ -7,12 +7,12 @@ from collections.abc import Collection, Hashable
 
 from msgspec import convert
 
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import classify_outcome, is_local
-from weaklink.harness.contracts.service_check import MIN_FAILURES, ServiceReport
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.served import classify_outcome, is_local
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
+from weaklink.harness.interfaces.service_check import MIN_FAILURES, ServiceReport
 from weaklink.nemesis.actions import FaultReport
 from weaklink.nemesis.recorded.intervals import parse_role_report
 

@@ -8,16 +8,16 @@ from msgspec import Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.service_check import (
+from weaklink.harness.generator.script import Script, ScriptRunner
+from weaklink.harness.generator.threads import PackageThread
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.service_check import (
     MIN_RECOVERY_TIME,
     SERVICE_TIMEOUT,
     START_TIMEOUT,
 )
-from weaklink.harness.contracts.system import System
-from weaklink.harness.generator.script import Script, ScriptRunner
-from weaklink.harness.generator.threads import PackageThread
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.catalog import NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.observer import ServiceObserver

@@ -8,9 +8,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.nemesis.episodes.visits import list_default_targets, list_tested_services
 from weaklink.nemesis.targets import ONE_OF, OTHERS, SOME_OTHERS, TOGETHER, TargetName

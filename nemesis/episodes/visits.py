@@ -8,9 +8,9 @@ from itertools import groupby
 from msgspec import Struct
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, is_episodic
 from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.targets import (
@@ -83,7 +83,7 @@ def list_tested_services(system: System) -> list[str]:
     """
     if len(system.services) < 2 or not isinstance(system, ExternalSystem):
         return []
-    from weaklink.harness.client.services import MultiServiceSystem  # Slow to import.
+    from weaklink.harness.clients.services import MultiServiceSystem  # Slow to import.
 
     auxiliaries = system.auxiliaries if isinstance(system, MultiServiceSystem) else {}
     shards = system.capabilities.shard_services

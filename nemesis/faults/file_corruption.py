@@ -14,9 +14,9 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import (
     Action,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from random import Random
 
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import ClusterView
 from weaklink.nemesis.runtime.target_resolution import (
     NodeFilter,

@@ -10,7 +10,7 @@ import sys
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK

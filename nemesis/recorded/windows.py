@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import classify_outcome
+from weaklink.harness.clients.served import classify_outcome
 from weaklink.harness.history.history import Call, History
 from weaklink.nemesis.recorded.intervals import find_disturbed_periods
 

@@ -18,9 +18,9 @@ from math import ceil, inf
 from typing import Generic, TypeVar
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.performance import NodeActivity, NodeResource
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
+from weaklink.harness.interfaces.performance import NodeActivity, NodeResource
 from weaklink.nemesis.runtime.busy_periods import BusyPeriods
 
 T = TypeVar("T")

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from weaklink.harness.contracts.system import SystemCapabilities
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.nemesis.actions import Action, ActionResult, ClusterView
 from weaklink.nemesis.runtime.actions import MembershipTracker
 from weaklink.nemesis.runtime.quorum_guard import QuorumGuard, find_erased

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from random import Random
 
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import (
     COUNT_TARGETS,
     QUORUM_SAFE,

@@ -31,18 +31,18 @@ from weaklink.harness.base.options import (
     PositiveDuration,
     convert_options,
 )
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.state_machine import (
     CompactWal,
     Effect,
     Persist,
     PersistSnapshot,
     Send,
 )
-from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import StateMachineSystem, System, union_members
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.stdio_node import StdioSystem
+from weaklink.harness.interfaces.system import StateMachineSystem, System, union_members
 from weaklink.nemesis.runtime.file_operations import (
     CREATES,
     DELETES,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, SystemCapabilities
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, SystemCapabilities
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.nemesis.actions import MAINTENANCE, PREPARE_JOIN, TRANSFER
 from weaklink.nemesis.catalog import STANDARD_FAULTS

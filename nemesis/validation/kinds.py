@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from weaklink.harness.base.options import OptionPath
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.catalog import DataEffect, FaultType, get_fault_type
 

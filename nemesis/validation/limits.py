@@ -9,7 +9,7 @@ from msgspec import UNSET
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import QUORUM_SAFE, TRIGGER_NODE
 from weaklink.nemesis.catalog import STROBE_CLOCK, DataEffect, get_declared_name, get_fault_type

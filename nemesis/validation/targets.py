@@ -10,8 +10,8 @@ from msgspec import Struct
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.system import check_node
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import check_node
 from weaklink.nemesis.actions import CLIENTS, QUORUM_SAFE, ROLE_TARGETS
 from weaklink.nemesis.targets import (
     KIND_BY_KEYWORD,

@@ -46,24 +46,24 @@ _HOMES = {
     "harness.base.durations": "SECOND parse_duration",
     "harness.base.errors": "FaultError InfrastructureError InvariantViolationError",
     "harness.base.options": "Duration OptionError Options",
-    "harness.client.coroutine": "CoroutineClient SendAndWait Sleep",
+    "harness.clients.coroutine": "CoroutineClient SendAndWait Sleep",
     "harness.cluster.client": "Cluster",
-    "harness.contracts.checker": "CheckResult Verdict",
-    "harness.contracts.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
+    "harness.interfaces.checker": "CheckResult Verdict",
+    "harness.interfaces.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"
     " SimulationSupport SupportsBackup SupportsMembership SupportsReadiness SupportsRoles"
     " ClusterContext SupportsFormation SupportsLeadershipTransfer SupportsMaintenance"
     " SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
-    "harness.contracts.findings": "Finding",
+    "harness.interfaces.findings": "Finding",
     "nemesis.tolerance": "FaultLimit",
     "nemesis.actions": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"
     " PowerFailure Role ShapeLinks SlowDisk StrobeClock",
-    "harness.contracts.state_machine": "CancelTimer NodeStateMachine Persist ReportState Send"
+    "harness.interfaces.state_machine": "CancelTimer NodeStateMachine Persist ReportState Send"
     " SetTimer make_node_state",
-    "harness.contracts.liveness": "ClusterHealth LivenessRule",
-    "harness.contracts.guarantees": "Guarantee SettingRange",
-    "harness.contracts.system": "StateMachineSystem System SystemCapabilities plugin",
-    "harness.contracts.workload": "Workload",
+    "harness.interfaces.liveness": "ClusterHealth LivenessRule",
+    "harness.interfaces.guarantees": "Guarantee SettingRange",
+    "harness.interfaces.system": "StateMachineSystem System SystemCapabilities plugin",
+    "harness.interfaces.workload": "Workload",
     "harness.history.history": "History dump_jsonl",
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",

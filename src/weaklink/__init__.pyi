@@ -67,14 +67,23 @@ from weaklink.harness.base.options import (
     OptionError as OptionError,
     Options as Options,
 )
-from weaklink.harness.client.coroutine import (
+from weaklink.harness.clients.coroutine import (
     CoroutineClient as CoroutineClient,
     SendAndWait as SendAndWait,
     Sleep as Sleep,
 )
 from weaklink.harness.cluster.client import Cluster as Cluster
-from weaklink.harness.contracts.checker import CheckResult as CheckResult, Verdict as Verdict
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
+from weaklink.harness.history.op import (
+    Op as Op,
+    fail as fail,
+    info as info,
+    invoke as invoke,
+    ok as ok,
+)
+from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
+from weaklink.harness.interfaces.checker import CheckResult as CheckResult, Verdict as Verdict
+from weaklink.harness.interfaces.external_system import (
     ClientLibrary as ClientLibrary,
     ClientSettings as ClientSettings,
     ClusterContext as ClusterContext,
@@ -98,16 +107,16 @@ from weaklink.harness.contracts.external_system import (
     SupportsUrl as SupportsUrl,
     SupportsVersion as SupportsVersion,
 )
-from weaklink.harness.contracts.findings import Finding as Finding
-from weaklink.harness.contracts.guarantees import (
+from weaklink.harness.interfaces.findings import Finding as Finding
+from weaklink.harness.interfaces.guarantees import (
     Guarantee as Guarantee,
     SettingRange as SettingRange,
 )
-from weaklink.harness.contracts.liveness import (
+from weaklink.harness.interfaces.liveness import (
     ClusterHealth as ClusterHealth,
     LivenessRule as LivenessRule,
 )
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer as CancelTimer,
     NodeStateMachine as NodeStateMachine,
     Persist as Persist,
@@ -116,22 +125,13 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer as SetTimer,
     make_node_state as make_node_state,
 )
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.system import (
     StateMachineSystem as StateMachineSystem,
     System as System,
     SystemCapabilities as SystemCapabilities,
     plugin as plugin,
 )
-from weaklink.harness.contracts.workload import Workload as Workload
-from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
-from weaklink.harness.history.op import (
-    Op as Op,
-    fail as fail,
-    info as info,
-    invoke as invoke,
-    ok as ok,
-)
-from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
+from weaklink.harness.interfaces.workload import Workload as Workload
 from weaklink.harness.runner.publishing.matrices import MatrixResult as MatrixResult
 from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
 from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult

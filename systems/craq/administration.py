@@ -25,10 +25,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.client.coroutine import CoroutineClient, ReceivedReply, SendAndWait, Sleep
-from weaklink.harness.contracts.state_machine import ClientStateMachine, Effect, Message
+from weaklink.harness.clients.coroutine import CoroutineClient, ReceivedReply, SendAndWait, Sleep
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.interfaces.state_machine import ClientStateMachine, Effect, Message
 from weaklink.systems.craq.cluster_config import NUM_SLOTS, ClusterLayout, SlotMigration
 from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest
 
@@ -243,7 +243,7 @@ class CraqAdminClient:
         self._operation_id = 0
 
     def run(self, op: Op, now: Nanos) -> Generator[SendAndWait | Sleep, ReceivedReply | None, Op]:
-        """Send `op` to the managers until it is done or rejected (see harness.client.coroutine)."""
+        """Send `op` to the managers until it is done or rejected (see harness.clients.coroutine)."""
         self._operation_id += 1
         layout_version = 0
         started_value = None

@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Persist, Send
 from weaklink.systems.craq.chain_replica import ChainReplica, has_large_entry, limit_batch_size
 from weaklink.systems.craq.message import (
     CatchUpReply,

@@ -16,9 +16,9 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.client.padding import measure_value
-from weaklink.harness.contracts.state_machine import Effect, Persist, Send
+from weaklink.harness.clients.padding import measure_value
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Persist, Send
 from weaklink.systems.craq.cluster_config import (
     NO_CHAIN,
     ChainPosition,

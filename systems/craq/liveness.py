@@ -7,9 +7,9 @@ from itertools import combinations
 from math import ceil
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.liveness import ClusterHealth, LivenessRule
-from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.liveness import ClusterHealth, LivenessRule
+from weaklink.harness.interfaces.state_machine import NodeStateMachine
 from weaklink.systems.craq.cluster_config import ClusterLayout, CraqLimits, CraqTimeouts
 from weaklink.systems.craq.manager import TICK_INTERVAL, ChainManager
 from weaklink.systems.craq.node import CraqNode

@@ -28,8 +28,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
-from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Persist, ReportState, Send, SetTimer
 from weaklink.systems.craq.administration import (
     AdminDecision,
     decide_admin_request,

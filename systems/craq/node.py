@@ -42,7 +42,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.state_machine import (
     Effect,
     Persist,
     ReportState,
@@ -50,7 +51,6 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     make_node_state,
 )
-from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
 from weaklink.systems.craq.chain_replica import ChainReplica
 from weaklink.systems.craq.cluster_config import (

@@ -23,8 +23,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, Send
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Send
 from weaklink.systems.craq.chain_replica import ChainReplica
 from weaklink.systems.craq.message import (
     KEY_MIGRATED,

@@ -27,9 +27,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.padding import measure_value
-from weaklink.harness.contracts.state_machine import Effect, Send
+from weaklink.harness.clients.padding import measure_value
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Send
 from weaklink.systems.craq.chain_replica import LARGE_ENTRY_BYTES, MAX_BATCH_BYTES, ChainReplica
 from weaklink.systems.craq.cluster_config import SlotMigration, initial_slot_owner, key_to_slot
 from weaklink.systems.craq.message import (

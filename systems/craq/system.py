@@ -11,15 +11,17 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Options, Period
-from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait, Sleep
-from weaklink.harness.contracts.liveness import LivenessRule
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.clients.coroutine import ClientCoroutine, CoroutineClient, SendAndWait, Sleep
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.interfaces.liveness import LivenessRule
+from weaklink.harness.interfaces.state_machine import (
     ASKED_TAIL,
     ClientStateMachine,
     NodeStateMachine,
     ReportState,
 )
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.system import (
     MAX_NODES,
     CarriedOperations,
     InvariantChecker,
@@ -27,8 +29,6 @@ from weaklink.harness.contracts.system import (
     SystemCapabilities,
     node_names,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.administration import (
     CRAQ_ADMIN_OPERATIONS,
     MIGRATION_OPERATIONS,
@@ -356,7 +356,7 @@ class CraqClient:
         self.request_id = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Execute one operation, retrying until a node replies (see harness.client.coroutine)."""
+        """Execute one operation, retrying until a node replies (see harness.clients.coroutine)."""
         self.request_id += 1
         f, key, value = _op_to_request_fields(op)
         routing_key = key

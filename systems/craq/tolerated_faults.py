@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.system import SystemCapabilities
+from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 from weaklink.systems.craq.read_path import StalenessBound
 

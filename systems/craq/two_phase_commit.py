@@ -24,8 +24,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Send
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Send
 from weaklink.systems.craq.chain_replica import ChainReplica
 from weaklink.systems.craq.message import (
     ABORT,

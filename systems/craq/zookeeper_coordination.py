@@ -21,7 +21,9 @@ from typing import Any
 from msgspec import convert, to_builtins
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompleteOp,
     Effect,
@@ -30,8 +32,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.systems.craq.cluster_config import ClusterLayout, CraqTimeouts
 from weaklink.systems.craq.manager import TICK_INTERVAL, ChainManager
 from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import format_client_error
+from weaklink.harness.interfaces.external_system import format_client_error
 
 _WAIT_TIMEOUT_S = 0.5  # How long one call of `poll_task` waits.
 

@@ -17,22 +17,22 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.log import redact, register_secret
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.client.connection_throttle import ConnectionThrottle
-from weaklink.harness.client.spellings import SpellingChooser
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.connection_throttle import ConnectionThrottle
+from weaklink.harness.clients.spellings import SpellingChooser
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClusterContext,
     ExternalSystem,
     NodeAddress,
     NodeAddresses,
 )
-from weaklink.harness.contracts.features import Feature, Task
-from weaklink.harness.contracts.server_settings import (
+from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.server_settings import (
     DatabaseSettings,
     ServerSetting,
     SettingReason,
 )
-from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.packages.spec import matches_version
 from weaklink.systems.databases.options import DatabaseOptions
 

@@ -25,9 +25,9 @@ from weaklink.harness.base.options import (
     ScalarType,
     convert_value,
 )
-from weaklink.harness.client.declarations import OutcomeDeclarations
-from weaklink.harness.client.redis import RedisCommands, check_command_forms
-from weaklink.harness.client.request_rendering import ClientOperation
+from weaklink.harness.clients.declarations import OutcomeDeclarations
+from weaklink.harness.clients.redis import RedisCommands, check_command_forms
+from weaklink.harness.clients.request_rendering import ClientOperation
 from weaklink.harness.packages.spec import VersionText, is_older_version
 from weaklink.systems.databases.sql.operations import SqlIsolation
 

@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec import UNSET, json
 
-from weaklink.harness.contracts.stdio_node import BuiltinService, MessageBody
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.stdio_node import BuiltinService, MessageBody
 
 MAX_RETAINED_VERSIONS = 32  # The number of recent states that seq-kv may read from.
 LWW_REPLICA_COUNT = 5

@@ -20,12 +20,17 @@ from msgspec import Meta
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Duration, Options, OsString
-from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.stdio_node import BuiltinService, MessageBody, StdioSystem, Topology
-from weaklink.harness.contracts.system import node_names
+from weaklink.harness.clients.coroutine import ClientCoroutine, CoroutineClient, SendAndWait
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.stdio_node import (
+    BuiltinService,
+    MessageBody,
+    StdioSystem,
+    Topology,
+)
+from weaklink.harness.interfaces.system import node_names
 from weaklink.systems.maelstrom.services import create_services
 
 # The errors that Maelstrom's resources/errors.edn calls definite. All others are indeterminate.

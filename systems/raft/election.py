@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import SetTimer
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import SetTimer
 from weaklink.systems.raft.identity import UNENROLLED
 from weaklink.systems.raft.message import RequestVote, RequestVoteReply, TimeoutNow
 from weaklink.systems.raft.roles import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, RaftContext

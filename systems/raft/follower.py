@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Generic
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Persist, ReportState
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Persist, ReportState
 from weaklink.systems.raft.message import (
     AppendAccepted,
     AppendEntries,

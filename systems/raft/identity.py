@@ -7,14 +7,14 @@ from random import Random
 from typing import Protocol
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     Effect,
     Message,
     Persist,
     ReportState,
     WalRecord,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import (
     Enroll,
     EnrollReply,

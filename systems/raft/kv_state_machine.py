@@ -15,7 +15,7 @@ from typing import Any
 from msgspec import Raw, Struct, convert, msgpack
 from msgspec.structs import asdict
 
-from weaklink.harness.client.padding import measure_value
+from weaklink.harness.clients.padding import measure_value
 from weaklink.systems.raft.message import RaftEntry
 
 # The micro-operations of a transaction.

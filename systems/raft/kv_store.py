@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, Period
-from weaklink.harness.client.coroutine import (
+from weaklink.harness.clients.coroutine import (
     COROUTINE_TIMER,
     ClientCoroutine,
     CoroutineClient,
@@ -35,8 +35,10 @@ from weaklink.harness.client.coroutine import (
     SendAndWait,
     Sleep,
 )
-from weaklink.harness.contracts.liveness import LivenessRule
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.interfaces.liveness import LivenessRule
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     ClientStateMachine,
     Effect,
@@ -44,15 +46,13 @@ from weaklink.harness.contracts.state_machine import (
     NodeStateMachine,
     SetTimer,
 )
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.system import (
     CarriedOperations,
     InvariantChecker,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.raft.invariants.kv_store import KvInvariants
 from weaklink.systems.raft.kv_message import KvRead, KvReply, KvWrite
 from weaklink.systems.raft.kv_state_machine import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Generic
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Persist, SetTimer
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Persist, SetTimer
 from weaklink.systems.raft.limits import LARGE_MESSAGE_BYTES
 from weaklink.systems.raft.message import (
     AppendAccepted,

@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, cast
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.liveness import ClusterHealth
-from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.liveness import ClusterHealth
+from weaklink.harness.interfaces.state_machine import NodeStateMachine
 from weaklink.systems.raft.message import RaftConfiguration
 from weaklink.systems.raft.node import RaftNode
 from weaklink.systems.raft.replicated_service import ReplicatedService

@@ -7,7 +7,8 @@ from random import Random
 from typing import Any, Generic
 
 from weaklink.harness.base.durations import MS, Nanos, format_duration
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     CompactWal,
     Effect,
     Message,
@@ -17,7 +18,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     WalRecord,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.election import RaftElection
 from weaklink.systems.raft.follower import RaftFollower
 from weaklink.systems.raft.identity import RaftIdentity

@@ -15,7 +15,8 @@ from typing import Any, Protocol
 from msgspec import Struct, msgpack
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.state_machine import (
     Effect,
     Message,
     NodeStateMachine,
@@ -25,7 +26,6 @@ from weaklink.harness.contracts.state_machine import (
     WalRecord,
     make_node_state,
 )
-from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.systems.raft.admin import AdminRequestFence
 from weaklink.systems.raft.limits import RaftLimits
 from weaklink.systems.raft.message import (

@@ -7,8 +7,8 @@ from random import Random
 from typing import Protocol
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, Message
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Message
 from weaklink.systems.raft.identity import RaftIdentity
 from weaklink.systems.raft.limits import RaftLimits
 from weaklink.systems.raft.log import ConfigurationLog, RaftLog

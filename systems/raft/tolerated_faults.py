@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.system import SystemCapabilities
+from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 _DISK_LOSS = FaultLimit(

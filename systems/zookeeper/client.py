@@ -14,7 +14,9 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, observation, ok
+from weaklink.harness.interfaces.state_machine import (
     CompleteOp,
     Effect,
     Message,
@@ -22,8 +24,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, observation, ok
 from weaklink.systems.zookeeper.data_tree import write_size
 from weaklink.systems.zookeeper.message import (
     ANY_VERSION,

@@ -13,8 +13,8 @@ from itertools import islice
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, WalRecord
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, WalRecord
 from weaklink.systems.raft.message import RaftEntry, position_to_index
 from weaklink.systems.raft.replicated_service import ReplicatedService
 from weaklink.systems.zookeeper.client import register_path

@@ -55,17 +55,17 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import OptionError, Period
-from weaklink.harness.contracts.client_protocol import ProtocolAdapter
-from weaklink.harness.contracts.liveness import LivenessRule
-from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
-from weaklink.harness.contracts.system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.client_protocol import ProtocolAdapter
+from weaklink.harness.interfaces.liveness import LivenessRule
+from weaklink.harness.interfaces.state_machine import ClientStateMachine, NodeStateMachine
+from weaklink.harness.interfaces.system import (
     CarriedOperations,
     InvariantChecker,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.kv_store import (
     ADMIN_TIMEOUT_FACTOR,
     DELAYS_PER_OP,

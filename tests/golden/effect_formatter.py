@@ -8,7 +8,8 @@ from msgspec import UNSET, Struct
 from msgspec.structs import fields
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompleteOp,
     Effect,
@@ -18,7 +19,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.history.op import Op
 from weaklink.systems.craq.cluster_config import ClusterLayout
 from weaklink.systems.craq.message import ChainEntry as CraqEntry
 from weaklink.systems.raft.message import (

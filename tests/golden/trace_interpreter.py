@@ -16,7 +16,8 @@ from msgspec import json
 from tests.golden.effect_formatter import EffectFormatter
 from weaklink.harness.base.durations import Nanos, parse_duration
 from weaklink.harness.base.options import convert_options, options_type
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.op import invoke
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     ClientStateMachine,
     CompactWal,
@@ -27,13 +28,12 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     WalRecord,
 )
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.system import (
     InvariantChecker,
     StepMonitor,
     all_node_ids,
     get_step_checker,
 )
-from weaklink.harness.history.op import invoke
 from weaklink.systems.craq.node import CraqNode
 from weaklink.systems.craq.system import Craq
 from weaklink.systems.raft.kv_store import RaftStore

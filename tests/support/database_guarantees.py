@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
-from weaklink.harness.contracts.system import SystemCapabilities
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues, SettingRange
+from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import change_settings, flatten_options

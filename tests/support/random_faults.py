@@ -12,7 +12,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.harness.interfaces.driver import (
     DriverCommand,
     DriverConfig,
     DriverResult,
@@ -22,10 +25,7 @@ from weaklink.harness.contracts.driver import (
     SystemSpec,
     WakeCommand,
 )
-from weaklink.harness.contracts.system import System
-from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.history.node_state import NodeState
-from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import (
     CLIENTS,
     Action,

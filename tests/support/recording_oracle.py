@@ -19,8 +19,6 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.state_machine import CompleteOp, ReportState, Send
-from weaklink.harness.contracts.system import DelegatingSystem, StateMachineSystem
 from weaklink.harness.drivers.sim import simulator
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
 from weaklink.harness.drivers.sim.cluster import SimLink, SimNode
@@ -28,6 +26,8 @@ from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.state_machine import CompleteOp, ReportState, Send
+from weaklink.harness.interfaces.system import DelegatingSystem, StateMachineSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import assemble_test
 from weaklink.harness.runner.driving import OpRecorder

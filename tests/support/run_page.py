@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.page.page_data import PageData

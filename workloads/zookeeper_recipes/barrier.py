@@ -28,7 +28,7 @@ from weaklink.checker.zookeeper.recipes.barrier import BarrierProgressChecker, D
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, serialize_duration
 from weaklink.harness.base.options import Duration
-from weaklink.harness.client.composite_ops import (
+from weaklink.harness.clients.composite_ops import (
     AwaitEvent,
     CrashClient,
     PauseClient,
@@ -36,10 +36,10 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, WATCH, Op, fail, info, invoke
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     ANY_VERSION,
     RETRY_DELAY,

@@ -27,7 +27,7 @@ from weaklink.checker.zookeeper.recipes.configuration import ConfigRecipeChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration, Period
-from weaklink.harness.client.composite_ops import (
+from weaklink.harness.clients.composite_ops import (
     AwaitEvent,
     PipelinedOps,
     RecipeClient,
@@ -35,11 +35,11 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, WATCH, Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads.register import FINAL_READ_ATTEMPTS, retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     ANY_VERSION,

@@ -25,7 +25,7 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.composite_ops import (
+from weaklink.harness.clients.composite_ops import (
     CrashClient,
     PauseClient,
     RecipeClient,
@@ -33,12 +33,12 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
-from weaklink.harness.client.served import classify_outcome
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.state_machine import ClientStateMachine
+from weaklink.harness.clients.served import classify_outcome
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 

@@ -24,10 +24,10 @@ from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, LockProgr
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.options import Count
-from weaklink.harness.client.composite_ops import RecipeCoroutine
-from weaklink.harness.contracts.workload import Workload, numbered_keys
+from weaklink.harness.clients.composite_ops import RecipeCoroutine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, Op, fail
+from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     LockHolderSettings,

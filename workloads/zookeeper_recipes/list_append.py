@@ -18,11 +18,11 @@ from msgspec import UNSET, Struct
 from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Probability
-from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeSleep, SubOp
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.clients.composite_ops import RecipeClient, RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.keys import (
     TRANSACTION_WRITES_PER_KEY,
     KeyPool,

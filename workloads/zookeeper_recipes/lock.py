@@ -38,11 +38,11 @@ from weaklink.checker.zookeeper.recipes.lock import (
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, serialize_duration
 from weaklink.harness.base.options import Count, Duration, OptionCode, OptionError, Period
-from weaklink.harness.client.composite_ops import AwaitEvent, RecipeCoroutine, RecipeSleep, SubOp
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload, numbered_keys
+from weaklink.harness.clients.composite_ops import AwaitEvent, RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, OK, WATCH, Op, fail, info, invoke
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     ANY_VERSION,

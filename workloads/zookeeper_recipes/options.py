@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weaklink.harness.base.durations import SECOND, serialize_duration
 from weaklink.harness.base.options import Duration, Period, Probability
-from weaklink.harness.contracts.workload import WorkloadOptions
+from weaklink.harness.interfaces.workload import WorkloadOptions
 
 
 class RecipeOptions(WorkloadOptions):

@@ -25,19 +25,19 @@ from weaklink.checker.zookeeper.recipes.queue import QueueRecipeChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Probability
-from weaklink.harness.client.composite_ops import (
+from weaklink.harness.clients.composite_ops import (
     AwaitEvent,
     RecipeClient,
     RecipeCoroutine,
     RecipeSleep,
     SubOp,
 )
-from weaklink.harness.contracts.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, WATCH, Op, fail, info, invoke
+from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     ANY_VERSION,

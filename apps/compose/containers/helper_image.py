@@ -31,7 +31,7 @@ _COPIED_PACKAGES = (
     "apps/compose",
     "apps/intercept",
     "harness/base",
-    "harness/contracts",
+    "harness/interfaces",
     "harness/drivers/live",
     "harness/history",
     "nemesis",

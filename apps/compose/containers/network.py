@@ -33,8 +33,6 @@ from weaklink.apps.intercept.interception import RequestInterception
 from weaklink.apps.intercept.relay_interception import DROP_PACKETS_OPTION, InterceptingRelays
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.links import loopback_nat, peer_identity
 from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
@@ -43,6 +41,8 @@ from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms.addresses import run_nft
 from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25

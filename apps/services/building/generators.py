@@ -10,10 +10,10 @@ from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
 from weaklink.apps.services.properties.watch_periods import LIVE_LASTING_FAULT_WATCH
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.contracts.service_check import SERVICE_TIMEOUT, RecoveryRule
 from weaklink.harness.generator.recovery import RecoveryObserver
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, RecoveryRule
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.generators import GeneratorBuilder
 

@@ -30,9 +30,9 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.system import System
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.workload_builder import try_build
 

@@ -14,9 +14,9 @@ from weaklink.apps.services.building.workload_builder import (
 from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.op import FAIL
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.runner.smoke import (
     SmokeChecker,
     SmokeStep,

@@ -30,11 +30,11 @@ from weaklink.apps.services.workload.assembly import ApplicationWorkload, select
 from weaklink.apps.services.workload.generator import build_sampled_workload
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, convert_options
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.system import System, is_import_path
-from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import System, is_import_path
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.plan_builder import CheckablePlan
 from weaklink.harness.runner.building.system_config import effective_traits

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from weaklink.apps.services.checkers.disruptions import MIN_FAILURES
 from weaklink.checker.base.op_queries import group_by
-from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
-from weaklink.harness.contracts.service_check import NOT_LEADER
+from weaklink.harness.clients.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.service_check import NOT_LEADER
 from weaklink.nemesis.recorded.absent_nodes import find_absences, find_removed_nodes
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals

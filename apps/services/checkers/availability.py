@@ -38,10 +38,10 @@ from weaklink.checker.run.recovery import (
 )
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 
 _ROLLBACK_REMEDY = (

@@ -13,10 +13,10 @@ from weaklink.apps.services.operation_report import (
     get_operation_report,
 )
 from weaklink.checker.run.evidence import EvidenceChecker
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.plan.schema import Thresholds
 
 

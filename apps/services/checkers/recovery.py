@@ -30,7 +30,7 @@ from weaklink.apps.services.checkers.value_references import ValueReference
 from weaklink.apps.services.operation_report import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.checker.base.intervals import merge_intervals
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import is_access_denied
+from weaklink.harness.clients.served import is_access_denied
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
 from weaklink.nemesis.catalog import UPGRADE

@@ -41,7 +41,7 @@ from weaklink.apps.services.checkers.value_references import (
 )
 from weaklink.checker.base.op_queries import group_by
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.served import (
+from weaklink.harness.clients.served import (
     classify_operation,
     classify_outcome,
     is_access_denied,

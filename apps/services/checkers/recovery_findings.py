@@ -17,10 +17,10 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.run.recovery import MORE_REQUESTS_REMEDY
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.service_check import MIN_RECOVERY_TIME
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import Gap, GapCode
+from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
 
 
 def is_held_by_delay(found: Disruption, analysis: RecoveryAnalysis) -> bool:

@@ -22,7 +22,7 @@ from weaklink.apps.services.properties.syntax import Emptiness, QueryProperty
 from weaklink.apps.services.properties.values import are_equal, equality_key, format_query_value
 from weaklink.harness.base.json_path import list_members
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.requests import RequestKind
+from weaklink.harness.clients.requests import RequestKind
 
 _UNUSED_OFFSET = 1_000_003  # Beyond the sequential IDs of a run, and within a 32-bit column.
 _OTHER_DIGITS = str.maketrans("0123456789", "5678901234")

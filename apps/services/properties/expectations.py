@@ -52,7 +52,7 @@ from weaklink.apps.services.properties.values import (
     unwrap_single,
 )
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 
 _LIST_AGGREGATE = re.compile(r"(_agg|arrayagg|group_concat)\s*\(", re.IGNORECASE)
 _NOTHING = QueryAnswer()

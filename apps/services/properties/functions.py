@@ -38,7 +38,7 @@ from weaklink.apps.services.properties.values import equality_key, parse_like
 from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.clients.requests import ServiceRequest
 
 # A failed assertion hides later comparisons, so it must be farther from holding than any of them.
 _ASSERTION_DISTANCE = 1e12

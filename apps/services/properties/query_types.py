@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.clients.requests import ServiceRequest
 
 # As the `value_path` of a command: select its error message, or None if it exits with 0.
 EXIT_STATUS = "exit"

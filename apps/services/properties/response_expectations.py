@@ -34,16 +34,16 @@ from weaklink.apps.services.properties.values import is_empty, parse_like
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors, convert_options
-from weaklink.harness.client.request_codes import NO_ROWS
-from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.request_rendering import (
+from weaklink.harness.clients.request_codes import NO_ROWS
+from weaklink.harness.clients.request_outcome import RequestOutcome
+from weaklink.harness.clients.request_rendering import (
     PLACEHOLDER_PATTERN,
     render_text,
     render_url,
     render_value,
 )
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
+from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.history.op import FAIL, INFO, OK
 
 _STATUS = re.compile(r"[2-5](\d\d|xx)", re.IGNORECASE)

@@ -18,7 +18,7 @@ from weaklink.apps.services.properties.values import (
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError, append_key, select_path
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 
 _MAX_SEARCH_DEPTH = 5
 _MAX_SEARCHED_KEYS = 50  # Of each object.

@@ -33,8 +33,8 @@ from weaklink.harness.base.options import (
     dump_options,
     raise_errors,
 )
-from weaklink.harness.client.requests import RequestKind, ServiceRequest, check_one_of
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest, check_one_of
+from weaklink.harness.interfaces.system import is_import_path
 
 FIELD_REFERENCE = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")  # {order.id}
 # `watch_periods` extends these defaults in a simulation.

@@ -23,7 +23,7 @@ from weaklink.apps.services.properties.syntax import (
 )
 from weaklink.apps.services.properties.watch_periods import progress_timeout
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.contracts.findings import BaseFindingCode
+from weaklink.harness.interfaces.findings import BaseFindingCode
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
 MAX_DELAY_FACTOR = 3  # The same for `max_delay`.

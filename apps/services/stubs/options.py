@@ -21,8 +21,8 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.client.services import AuxiliarySystem
-from weaklink.systems.services.auxiliary import AuxiliaryService
+from weaklink.harness.clients.services import AuxiliarySystem
+from weaklink.systems.programs.auxiliary import AuxiliaryService
 
 CA_FILE_PLACEHOLDER = "ca_file"
 CERTIFIABLE_HOST = r"(?i)(?=.{1,253}$)(?!.*[^.]{64})[a-z\d]+([.-][a-z\d]+)*"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from weaklink.harness.base.options import OptionError
-from weaklink.harness.client.requests import CONDITION_KEYS, RequestKind, ServiceRequest
+from weaklink.harness.clients.requests import CONDITION_KEYS, RequestKind, ServiceRequest
 
 
 class StubQuery(ServiceRequest):

@@ -41,10 +41,12 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
-from weaklink.harness.client.request_rendering import format_text, render_text
-from weaklink.harness.client.requests import RequestKind
-from weaklink.harness.client.services import AuxiliarySystem, MultiServiceSystem
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.request_rendering import format_text, render_text
+from weaklink.harness.clients.requests import RequestKind
+from weaklink.harness.clients.services import AuxiliarySystem, MultiServiceSystem
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.interfaces.external_system import (
     ExternalCapabilities,
     ExternalClient,
     LaunchSpec,
@@ -53,9 +55,7 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     SimulationSupport,
 )
-from weaklink.harness.contracts.system import node_names
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.interfaces.system import node_names
 
 # Far from the `{unique}` values of operations, so that one kind of ID cannot pass for the other.
 FIRST_UNIQUE = 1_000_001

@@ -15,9 +15,9 @@ from weaklink.apps.services.workload.poller import PropertyPoller, RunClock
 from weaklink.apps.services.workload.queries import QueryExecutor
 from weaklink.apps.services.workload.scripts import ScriptedClient
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
-from weaklink.harness.client.requests import RequestKind
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.requests import RequestKind
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.harness.interfaces.external_system import (
     ClientProvider,
     NodeAddresses,
     ObservationCallback,

@@ -8,9 +8,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.client.request_rendering import render_text
-from weaklink.harness.client.requests import HttpRequest
-from weaklink.harness.client.response import ServiceResponse, register_if_credential
+from weaklink.harness.clients.request_rendering import render_text
+from weaklink.harness.clients.requests import HttpRequest
+from weaklink.harness.clients.response import ServiceResponse, register_if_credential
 
 
 class CaptureProblem(Struct, frozen=True):

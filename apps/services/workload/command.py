@@ -7,8 +7,8 @@ from random import Random
 
 from weaklink.apps.plan_sections import COMMAND
 from weaklink.apps.services.workload.command_options import CommandOptions
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.workload import Workload
 
 
 def build_command_workload(

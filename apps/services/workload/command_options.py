@@ -15,8 +15,8 @@ from weaklink.harness.base.options import (
     OsString,
     VariableName,
 )
-from weaklink.harness.client.requests import CommandArgv, ResponseCondition
-from weaklink.harness.contracts.workload import WorkloadOptions
+from weaklink.harness.clients.requests import CommandArgv, ResponseCondition
+from weaklink.harness.interfaces.workload import WorkloadOptions
 
 # In place of a program: a person sends the requests. The argument is the terminal's socket.
 INTERACTIVE_COMMAND = "--interactive"

@@ -13,9 +13,9 @@ from random import Random
 from weaklink.apps.services.op_templates import OperationsOptions, parse_operations
 from weaklink.apps.services.workload.sampler import OperationSampler, SampledOperation
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, invoke
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.register import FeedbackGenerator
 
 DEFAULT_OPS_PER_SECOND = 20.0  # Low enough for background workers to keep up.

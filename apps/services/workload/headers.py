@@ -16,9 +16,9 @@ from weaklink.apps.services.op_templates import (
 from weaklink.apps.services.properties.query_types import ChainedQuery
 from weaklink.apps.services.workload.service_request import check_request_in_system
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.systems.services.request_validation import RequestT
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.systems.programs.request_validation import RequestT
 
 
 def parse_default_headers(

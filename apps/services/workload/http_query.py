@@ -13,15 +13,15 @@ from weaklink.apps.services.workload.response_lists import find_list
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.client.envelope import find_error_condition
-from weaklink.harness.client.http import render_request
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.client.paging import find_next_url
-from weaklink.harness.client.request_outcome import is_served_status
-from weaklink.harness.client.requests import NextPage, ServiceRequest
-from weaklink.harness.client.response import DeclaredOutcome, ServiceResponse, classify_response
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.envelope import find_error_condition
+from weaklink.harness.clients.http import render_request
+from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.http_transport import NodeHttpConnection
+from weaklink.harness.clients.paging import find_next_url
+from weaklink.harness.clients.request_outcome import is_served_status
+from weaklink.harness.clients.requests import NextPage, ServiceRequest
+from weaklink.harness.clients.response import DeclaredOutcome, ServiceResponse, classify_response
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 REQUEST_TIMEOUT_S = 5.0
 NOT_FOUND_STATUSES = (404, 410)

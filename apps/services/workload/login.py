@@ -21,11 +21,11 @@ from weaklink.apps.services.workload.service_request import (
 )
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.request_trace import trace_step
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.outcome import DefiniteFailureError, describe_failure
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.outcome import DefiniteFailureError, describe_failure
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.harness.interfaces.external_system import NodeAddresses
 
 LOGIN_TIMEOUT_S = 10.0  # Of one attempt, unless operations have a longer timeout.
 

@@ -35,18 +35,18 @@ from weaklink.apps.services.workload.service_request import (
 )
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.outcome import DefiniteFailureError
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.outcome import DefiniteFailureError
+from weaklink.harness.clients.requests import ServiceRequest
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import OK, Op, fail
+from weaklink.harness.interfaces.external_system import (
     ClientSettings,
     ExternalClient,
     NodeAddresses,
     ObservationCallback,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, Op, fail
 
 
 class RoutedOperations(NamedTuple):

@@ -42,10 +42,10 @@ from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.services.workload.queries import QueryExecutor, describe_query_error
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import SMOKE_RESULT_F, Op, observation
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.external_system import NodeAddresses
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import PythonRuntime

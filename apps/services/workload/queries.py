@@ -33,30 +33,30 @@ from weaklink.apps.services.workload.service_request import (
 from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
-from weaklink.harness.client.http import NO_CONTENT
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.outcome import (
+from weaklink.harness.clients.http import NO_CONTENT
+from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.outcome import (
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     describe_failure,
 )
-from weaklink.harness.client.redis import SCAN_COMMANDS
-from weaklink.harness.client.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
-from weaklink.harness.client.request_rendering import render_text, render_value
-from weaklink.harness.client.requests import RequestKind, ServiceRequest
-from weaklink.harness.client.response import (
+from weaklink.harness.clients.redis import SCAN_COMMANDS
+from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
+from weaklink.harness.clients.request_rendering import render_text, render_value
+from weaklink.harness.clients.requests import RequestKind, ServiceRequest
+from weaklink.harness.clients.response import (
     NOT_FOUND_CODE,
     DeclaredOutcome,
     ServiceResponse,
     classify_response,
 )
-from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
-from weaklink.harness.contracts.external_system import NodeAddresses, format_client_error
+from weaklink.harness.clients.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddresses, format_client_error
 from weaklink.systems.databases.sql.client import IdleSqlSessions, SqlRequestExecutor
-from weaklink.systems.services.request_validation import check_request
-from weaklink.systems.services.service_connection import (
+from weaklink.systems.programs.request_validation import check_request
+from weaklink.systems.programs.service_connection import (
     is_served_redis_error,
     make_redis_client,
     parse_output,

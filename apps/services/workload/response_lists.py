@@ -9,7 +9,7 @@ from typing import Any
 from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import list_members
-from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.clients.response import ServiceResponse
 
 _MAX_MEMBERS = 50
 # Unlike members, headers such as `x-request-id` accompany nearly every response.

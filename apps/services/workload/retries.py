@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaklink.harness.client.request_outcome import RequestOutcome
+from weaklink.harness.clients.request_outcome import RequestOutcome
 from weaklink.harness.history.op import INFO, OK
 
 RETRY_INTERVAL_S = 1.0

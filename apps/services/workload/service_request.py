@@ -35,26 +35,26 @@ from weaklink.apps.services.workload.retries import (
 from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.client.outcome import (
+from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.http_transport import NodeHttpConnection
+from weaklink.harness.clients.outcome import (
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
 )
-from weaklink.harness.client.request_codes import SUSPECTED_ERROR
-from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
-from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
+from weaklink.harness.clients.request_outcome import RequestOutcome
+from weaklink.harness.clients.requests import ServiceRequest
+from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.clients.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
-from weaklink.systems.services.request_validation import (
+from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.systems.programs.request_validation import (
     RequestT,
     check_and_route_request,
     check_request,
 )
-from weaklink.systems.services.service_connection import ClassifiedResponse, ServiceConnection
+from weaklink.systems.programs.service_connection import ClassifiedResponse, ServiceConnection
 
 TargetResolver = Callable[[ServiceRequest], RequestTarget]
 # Revises the outcome of a request, given its response and its placeholders.

@@ -19,13 +19,13 @@ from weaklink.apps.simulation.backend.hosts import SimulatedHosts
 from weaklink.apps.simulation.backend.network import SimulatedFabric, SimulatedNetwork
 from weaklink.apps.simulation.controller_protocol import NativeServerSpec
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.external_system import LaunchSpec, SimulationSupport
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.clocks.faketime import ExternalClocks
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.trigger_poller import poll_triggers
 from weaklink.harness.drivers.live.platforms.host import ProcessSpec
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import LaunchSpec, SimulationSupport
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import ActionResult
 
 TRIGGER_POLL_INTERVAL_S = 0.05  # A scan takes no simulated time.

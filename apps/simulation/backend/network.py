@@ -17,11 +17,11 @@ from weaklink.apps.intercept.steps import RequestRule, StepEvent
 from weaklink.apps.intercept.traffic import TrafficFlow
 from weaklink.apps.services.stubs.calls import RunCertificate
 from weaklink.apps.simulation.backend.hosts import call_simulator
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.links.connections import SocketAddress
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DropLinks, ShapeLinks
 
 

@@ -20,9 +20,9 @@ from weaklink.apps.sweep.session_spec import (
     find_scenario_records,
 )
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.interfaces.gaps import Gap
 
 
 def list_unread_data(stores: StoreCoverage, service: str) -> list[Gap]:

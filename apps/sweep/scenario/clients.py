@@ -20,9 +20,9 @@ from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.interactive import InteractiveScenario
 from weaklink.apps.sweep.scenario.operations import InvocationRecorder, WorkloadScenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.contracts.driver import select_options
+from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import select_options
 from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.systems.databases.sql.client import SqlStatement

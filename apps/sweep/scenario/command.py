@@ -28,9 +28,8 @@ from weaklink.apps.sweep.scenario.reply_errors import ReplyConditions
 from weaklink.apps.sweep.scenario.withheld_variables import describe_withheld
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.client.request_rendering import PLACEHOLDER_PATTERN, render_text
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.clients.request_rendering import PLACEHOLDER_PATTERN, render_text
+from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
 from weaklink.harness.drivers.live.platforms.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost
@@ -38,6 +37,7 @@ from weaklink.harness.drivers.live.processes.child_env import (
     child_environment,
     locate_working_directory,
 )
+from weaklink.harness.interfaces.external_system import NodeAddresses
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20

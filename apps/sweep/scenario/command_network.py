@@ -16,10 +16,10 @@ from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_exchange import GateUpstream
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddresses
 
 _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 1

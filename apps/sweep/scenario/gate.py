@@ -27,11 +27,11 @@ from weaklink.apps.sweep.scenario.gate_exchange import (
     read_request,
 )
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestQueue
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.nemesis.actions import CLIENTS
-from weaklink.systems.services.group import ServiceGroup
+from weaklink.systems.programs.group import ServiceGroup
 
 SILENT_CLIENT_TIMEOUT_S = 0.25  # After this, the client may be waiting for the server's greeting.
 GREETING_TIMEOUT_S = 2.0

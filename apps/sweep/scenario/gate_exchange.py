@@ -28,9 +28,9 @@ from weaklink.apps.sweep.session_spec import ClientReply
 from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.json_path import parse_body
 from weaklink.harness.base.tls_contexts import get_client_context
-from weaklink.harness.client.http_transport import READ_CHUNK_BYTES
-from weaklink.harness.client.keepalive import connect_with_keepalive
-from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.clients.http_transport import READ_CHUNK_BYTES
+from weaklink.harness.clients.keepalive import connect_with_keepalive
+from weaklink.harness.clients.response import ServiceResponse
 
 MAX_HELD_BYTES = 256 << 20  # A longer message is treated as an endless stream.
 # So is a body without a length that takes this long.

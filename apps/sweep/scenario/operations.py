@@ -22,11 +22,11 @@ from weaklink.apps.services.workload.scripts import (
 from weaklink.apps.sweep.scenario.gate import RequestGate
 from weaklink.apps.sweep.scenario.gate_queue import RequestGroup, RequestQueue
 from weaklink.apps.sweep.scenario.reply_errors import collect_conditions
-from weaklink.harness.client.http_session import TEMPLATE_OBSERVER
-from weaklink.harness.client.outcome import complete_from_exception
-from weaklink.harness.client.requests import HttpRequest
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.clients.http_session import TEMPLATE_OBSERVER
+from weaklink.harness.clients.outcome import complete_from_exception
+from weaklink.harness.clients.requests import HttpRequest
 from weaklink.harness.history.op import INFO, OK, Op, info, invoke
+from weaklink.harness.interfaces.external_system import NodeAddresses
 
 ABORTED = "aborted"  # The error code of an operation whose script was stopped.
 COMPLETION_TIMEOUT_S = 5.0  # For a client to process a response.

@@ -11,8 +11,8 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from weaklink.apps.intercept.protocols.http_semantics import find_graphql_operations
-from weaklink.harness.client.requests import HttpRequest, ResponseCondition
-from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.clients.requests import HttpRequest, ResponseCondition
+from weaklink.harness.clients.response import ServiceResponse
 
 
 class ReplyConditions(NamedTuple):

@@ -32,8 +32,8 @@ from weaklink.apps.sweep.scenario.watcher import ClusterWatcher
 from weaklink.apps.sweep.session_spec import StartMode, encode_scenario_record
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.workload import copy_with
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.workload import copy_with
 from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.actions import KillNode, StartNode
 

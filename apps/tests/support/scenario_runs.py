@@ -17,8 +17,8 @@ from weaklink.apps.services.building.workload_builder import get_python_declarat
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.sweep.scenario.clients import open_scenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient, ScriptExecution
-from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan

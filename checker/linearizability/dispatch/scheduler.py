@@ -14,8 +14,8 @@ from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, deci
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.search.common import MemoryMeter, SearchProgress
 from weaklink.checker.models.base import Model
-from weaklink.harness.contracts.checker import CheckBudget
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.interfaces.checker import CheckBudget
+from weaklink.harness.interfaces.findings import Finding
 
 FIRST_ROUND_SLICES = 8  # Slices of work per key.
 ROUND_GROWTH_FACTOR = 4

@@ -44,8 +44,8 @@ from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.sizes import format_size
-from weaklink.harness.contracts.checker import CheckBudget
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.checker import CheckBudget
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 GRACE_PERIOD_S = 5.0  # Time past the limit for a worker to report its progress.
 POLL_INTERVAL_S = 0.1  # How often the budget is polled.

@@ -11,7 +11,7 @@ from weaklink.checker.linearizability.explain.counterexample import Counterexamp
 from weaklink.checker.linearizability.explain.string_abstraction import abstract_model
 from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE
 from weaklink.checker.models.base import BLIND, UPDATE, Model, ModelWrapper
-from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.interfaces.checker import CheckBudget
 
 SLICES_PER_CHECK = 15
 MAX_UNDECIDED_CHECKS = 12  # Once this many checks run out of work, further ones probably would too.

@@ -60,10 +60,10 @@ from weaklink.checker.linearizability.monitors.register import RegisterConflict,
 from weaklink.checker.linearizability.monitors.sets import explain_element_violation
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
 from weaklink.checker.models.collections import CollectionModel, SetModel
-from weaklink.harness.contracts.checker import Anomaly, CheckBudget, PartialLinearization
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.interfaces.checker import Anomaly, CheckBudget, PartialLinearization
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals, format_fault_context
 
 OrderFinder = Callable[[], tuple[PartialLinearization, ...]]

@@ -34,9 +34,9 @@ from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.search.depth_first import reachable_states_during
 from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper
-from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import CheckBudget
 
 PROBE_OP = "look whether it is this"
 MAX_PROBED_STATES = 40  # More than a message can list.

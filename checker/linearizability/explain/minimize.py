@@ -33,7 +33,7 @@ from weaklink.checker.linearizability.explain.relaxed_search import (
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.string_abstraction import drop_unobservable_ops
 from weaklink.checker.linearizability.explain.windows import WindowedFinder
-from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_OPS_AFTER_CUT = 3_000  # Completed operations, for the relaxed search.
 # Operations added to a candidate, without and with an anchor.

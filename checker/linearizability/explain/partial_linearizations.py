@@ -30,14 +30,14 @@ from weaklink.checker.linearizability.explain.messages.generic import (
     describe_illegal_op,
 )
 from weaklink.checker.models.base import Model
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.history import History
+from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     IllegalNextOp,
     LinearizationStep,
     PartialLinearization,
 )
-from weaklink.harness.history.history import History
-from weaklink.harness.history.values import value_key
 
 MAX_LINEARIZATIONS = 5  # Reported per anomaly.
 MAX_EARLIER_DEAD_ENDS = 50  # Dead ends retained from earlier returns.

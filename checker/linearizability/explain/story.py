@@ -38,7 +38,7 @@ from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.windows import MAX_WINDOW_OPS, WindowedFinder
 from weaklink.checker.linearizability.witness import find_linearization
 from weaklink.checker.models.base import BLIND, Model
-from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.interfaces.checker import CheckBudget
 
 # How many operations before a core are searched for the writes behind it.
 LOOK_BACK_OPS = 100

@@ -43,8 +43,8 @@ from weaklink.checker.linearizability.explain.relaxed_search import (
 )
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.models.base import BLIND
-from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history.values import value_key, values_equal
+from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_KEPT_OPS = 60  # Before minimization.
 MAX_WINDOW_OPS = 3_000  # Completed operations, in all windows together.

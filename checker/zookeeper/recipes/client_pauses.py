@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import ClientPeriod
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import PAUSES_REPORT
+from weaklink.harness.interfaces.checker import ClientPeriod
 
 
 def find_client_pauses(calls: Iterable[Call]) -> list[ClientPeriod]:

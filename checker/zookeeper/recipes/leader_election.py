@@ -31,11 +31,11 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.zookeeper.recipes import lock
 from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, TenureSequence
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
+from weaklink.harness.interfaces.findings import FindingCode
 
 OLDER_LEADER_ELECTED = ConsistencyRule(
     FindingCode.OLDER_LEADER_ELECTED,

@@ -41,9 +41,6 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.contracts.checker import CheckResult, format_log_excerpts
-from weaklink.harness.contracts.findings import Finding, list_remedies
-from weaklink.harness.contracts.gaps import list_gap_codes
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formatting import (
     format_value,
@@ -51,6 +48,9 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
     strip_control_chars,
 )
+from weaklink.harness.interfaces.checker import CheckResult, format_log_excerpts
+from weaklink.harness.interfaces.findings import Finding, list_remedies
+from weaklink.harness.interfaces.gaps import list_gap_codes
 from weaklink.harness.runner.checking.history_check import (
     ETCD_MODEL,
     LIMIT_HINTS,

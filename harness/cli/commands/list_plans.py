@@ -11,8 +11,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.log import is_verbose
 from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.parser import expand_matrix, read_plan
 from weaklink.harness.plan.schema import NO_WORKLOAD, Plan

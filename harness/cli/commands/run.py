@@ -18,8 +18,8 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import show_activity, show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides

@@ -16,7 +16,6 @@ from msgspec import UNSET, UnsetType
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig, InvokeCommand
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
@@ -27,6 +26,7 @@ from weaklink.harness.drivers.live.processes.child_runtime import (
 from weaklink.harness.drivers.live.programs.adapter_calls import find_fatal_error
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.driver import DriverConfig, InvokeCommand
 from weaklink.nemesis.actions import Action, ActionResult, ClusterView
 
 T = TypeVar("T")

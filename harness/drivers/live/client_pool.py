@@ -15,31 +15,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import FatalClientError, InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.outcome import complete_from_exception
-from weaklink.harness.contracts.driver import ClientFactory, DriverConfig, InvokeCommand
-from weaklink.harness.contracts.external_system import (
-    ClientProvider,
-    ExternalClient,
-    GatewayCancel,
-    GatewayObservation,
-    GatewayRequest,
-    GatewayResponse,
-    GatewayStarted,
-    NodeAddresses,
-    format_client_error,
-)
-from weaklink.harness.contracts.state_machine import (
-    ASKED_TAIL,
-    CancelTimer,
-    ClientStateMachine,
-    CompleteOp,
-    Effect,
-    Message,
-    RecordObservation,
-    ReportState,
-    Send,
-    SetTimer,
-)
+from weaklink.harness.clients.outcome import complete_from_exception
 from weaklink.harness.drivers.live.capture.writer import (
     COMPLETE,
     DISCARD,
@@ -59,6 +35,30 @@ from weaklink.harness.drivers.live.programs.adapter_calls import check_return_ty
 from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster, StdioConnection
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import CLIENT_DIED, INFO, Op, fail
+from weaklink.harness.interfaces.driver import ClientFactory, DriverConfig, InvokeCommand
+from weaklink.harness.interfaces.external_system import (
+    ClientProvider,
+    ExternalClient,
+    GatewayCancel,
+    GatewayObservation,
+    GatewayRequest,
+    GatewayResponse,
+    GatewayStarted,
+    NodeAddresses,
+    format_client_error,
+)
+from weaklink.harness.interfaces.state_machine import (
+    ASKED_TAIL,
+    CancelTimer,
+    ClientStateMachine,
+    CompleteOp,
+    Effect,
+    Message,
+    RecordObservation,
+    ReportState,
+    Send,
+    SetTimer,
+)
 
 RECONNECT_TIMEOUT_S = 0.3
 CLOSE_TIMEOUT_S = 2.0  # For a library client to close.

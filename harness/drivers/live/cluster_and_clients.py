@@ -13,9 +13,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
@@ -24,6 +21,9 @@ from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
 from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster
 from weaklink.harness.drivers.live.state_machines.cluster import StateMachineCluster
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import (
     CLIENTS,
     CLUSTER_OPERATIONS,

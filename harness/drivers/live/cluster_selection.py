@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Protocol
 
 from weaklink.harness.base.extensions import ExtensionPoint
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
 from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster
 from weaklink.harness.drivers.live.state_machines.cluster import StateMachineCluster
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.stdio_node import StdioSystem
 
 
 class ClusterSelector(Protocol):

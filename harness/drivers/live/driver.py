@@ -18,7 +18,20 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.clocks.clocks_and_timers import STALL_THRESHOLD, NamedTimers
+from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
+from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
+from weaklink.harness.drivers.live.cpu_load import CpuLoadMeter
+from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.drivers.live.processes.child_runtime import (
+    ensure_run_directory,
+    temporary_event_loop,
+)
+from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.programs.adapter_calls import find_fatal_error
+from weaklink.harness.drivers.live.programs.adapter_tasks import AdapterTaskMonitor
+from weaklink.harness.history.op import TRACE_F, Op, observation
+from weaklink.harness.interfaces.driver import (
     HEALTH_CHECKED,
     NODE_LOST,
     REPLICAS_BEHIND,
@@ -40,21 +53,8 @@ from weaklink.harness.contracts.driver import (
     InvokeCommand,
     WakeCommand,
 )
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.clocks.clocks_and_timers import STALL_THRESHOLD, NamedTimers
-from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
-from weaklink.harness.drivers.live.cpu_load import CpuLoadMeter
-from weaklink.harness.drivers.live.platforms.namespaces import unshare
-from weaklink.harness.drivers.live.processes.child_runtime import (
-    ensure_run_directory,
-    temporary_event_loop,
-)
-from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
-from weaklink.harness.drivers.live.programs.adapter_calls import find_fatal_error
-from weaklink.harness.drivers.live.programs.adapter_tasks import AdapterTaskMonitor
-from weaklink.harness.history.op import TRACE_F, Op, observation
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import PROCESS_ACTIONS, Action, StartNode
 from weaklink.nemesis.runtime.chain_guard import make_data_guard
 from weaklink.nemesis.runtime.executor import NemesisExecutor, ResultCallback

@@ -7,12 +7,12 @@ from typing import Any
 
 from weaklink.harness.base.durations import US
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import ClientFactory, DriverConfig
-from weaklink.harness.contracts.system import StepChecker
 from weaklink.harness.drivers.sim.cluster import SimClient, SimNode
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op
+from weaklink.harness.interfaces.driver import ClientFactory, DriverConfig
+from weaklink.harness.interfaces.system import StepChecker
 
 MIN_LATENCY = 1 * US  # If operations could complete in zero time, simulated time might not advance.
 

@@ -12,7 +12,10 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.drivers.sim.message_costs import NodeServiceTimes
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, ProcessId
+from weaklink.harness.interfaces.state_machine import (
     ClientStateMachine,
     CompactWal,
     Effect,
@@ -22,10 +25,7 @@ from weaklink.harness.contracts.state_machine import (
     PersistSnapshot,
     WalRecord,
 )
-from weaklink.harness.contracts.system import StepMonitor
-from weaklink.harness.drivers.sim.message_costs import NodeServiceTimes
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, ProcessId
+from weaklink.harness.interfaces.system import StepMonitor
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.runtime.bandwidth import BandwidthScheduler
 from weaklink.nemesis.runtime.link_rules import LinkFaults, LinkRules, apply_link_faults

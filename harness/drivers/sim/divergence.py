@@ -12,9 +12,9 @@ from typing import NamedTuple
 import msgspec
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import replica_group
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.state_machine import replica_group
 from weaklink.harness.store.recorded_steps import ValueFormatter
 
 MAX_DIFFERENCES = 3

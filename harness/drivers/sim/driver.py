@@ -18,7 +18,19 @@ from weaklink.harness.base.errors import (
     stable_exception_name,
 )
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.sim.client_pool import SimClientPool
+from weaklink.harness.drivers.sim.cluster import SimNetwork
+from weaklink.harness.drivers.sim.fault_target import SimCluster
+from weaklink.harness.drivers.sim.liveness import ClusterInspector, LivenessMonitor
+from weaklink.harness.drivers.sim.metrics import collect_metrics
+from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
+from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.drivers.sim.random_streams import RandomStreams
+from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import EVENT_LIMIT_F, Op, observation
+from weaklink.harness.interfaces.driver import (
     REPLICAS_COMPARED,
     REPLICAS_DIFFER,
     REPLICAS_SETTLED,
@@ -35,32 +47,20 @@ from weaklink.harness.contracts.driver import (
     StopCommand,
     WakeCommand,
 )
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.performance import (
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.performance import (
     BusyTimeCounters,
     MessageCounters,
     NodeActivity,
     NodeResource,
 )
-from weaklink.harness.contracts.state_machine import find_diverged_nodes
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.state_machine import find_diverged_nodes
+from weaklink.harness.interfaces.system import (
     NullInvariantChecker,
     StateMachineSystem,
     all_node_ids,
     get_step_checker,
 )
-from weaklink.harness.drivers.sim.client_pool import SimClientPool
-from weaklink.harness.drivers.sim.cluster import SimNetwork
-from weaklink.harness.drivers.sim.fault_target import SimCluster
-from weaklink.harness.drivers.sim.liveness import ClusterInspector, LivenessMonitor
-from weaklink.harness.drivers.sim.metrics import collect_metrics
-from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
-from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.drivers.sim.random_streams import RandomStreams
-from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
-from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import EVENT_LIMIT_F, Op, observation
 from weaklink.nemesis.actions import (
     EXTERNAL_SYSTEM_ACTIONS,
     PROCESS_ACTIONS,

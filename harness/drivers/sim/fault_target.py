@@ -7,14 +7,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import HOUR, MS, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.state_machine import (
-    ASKED_TAIL,
-    NodeStateMachine,
-    ReportState,
-    dump_for_comparison,
-)
-from weaklink.harness.contracts.system import StateMachineSystem, StepChecker, all_node_ids
 from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
 from weaklink.harness.drivers.sim.message_costs import build_node_service_times
 from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
@@ -22,6 +14,14 @@ from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.state_machine import (
+    ASKED_TAIL,
+    NodeStateMachine,
+    ReportState,
+    dump_for_comparison,
+)
+from weaklink.harness.interfaces.system import StateMachineSystem, StepChecker, all_node_ids
 from weaklink.nemesis.actions import (
     DISK_FULL,
     ActionResult,

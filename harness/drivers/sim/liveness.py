@@ -11,16 +11,16 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.client.served import Outcome, classify_operation, classify_outcome
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.liveness import ClusterHealth, LivenessRule
-from weaklink.harness.contracts.service_check import MIN_FAILURES
+from weaklink.harness.clients.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.liveness import ClusterHealth, LivenessRule
+from weaklink.harness.interfaces.service_check import MIN_FAILURES
 from weaklink.nemesis.actions import ADD_NODE, CLIENTS, REMOVE_NODE, DropLinks
 
 HANG_FACTOR = 10  # A hung request takes this many times as long as any of its peers.

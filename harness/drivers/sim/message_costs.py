@@ -11,11 +11,11 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.service_time import ServiceTimes
-from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.contracts.system import System, all_node_ids, check_node, union_members
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.service_time import ServiceTimes
+from weaklink.harness.interfaces.state_machine import Message
+from weaklink.harness.interfaces.system import System, all_node_ids, check_node, union_members
 
 DEFAULT_KIND = "default"  # Stands for every message that is not listed.
 MAX_SUGGESTED_KINDS = 12  # How many kinds the error for an unknown kind lists.

@@ -9,10 +9,10 @@ from random import Random
 from typing import Any, NamedTuple, Protocol
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import Effect, Message
 from weaklink.harness.drivers.sim.cluster import SimEndpoint, SimLink, SimNode
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Message
 from weaklink.harness.store.recorded_steps import RecordedMessage
 from weaklink.harness.store.recording import MessageOutcome
 

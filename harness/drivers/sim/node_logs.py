@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.state_machine import format_log_event
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import format_log_event
 
 
 class SimNodeLogs:

@@ -8,8 +8,8 @@ from msgspec import Meta
 
 from weaklink.harness.base.durations import MS, US
 from weaklink.harness.base.options import Duration
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.driver import ClockDrift
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
+from weaklink.harness.interfaces.driver import ClockDrift
 
 ResumeOrder = Literal["arrival", "messages-first", "timers-first"]
 

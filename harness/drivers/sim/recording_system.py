@@ -14,22 +14,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.driver import DriverConfig, InterpreterPort
-from weaklink.harness.contracts.state_machine import (
-    ClientStateMachine,
-    Effect,
-    NodeStateMachine,
-    Send,
-    dump_for_comparison,
-)
-from weaklink.harness.contracts.system import (
-    DelegatingSystem,
-    InvariantChecker,
-    StateMachineSystem,
-    StepChecker,
-    StepMonitor,
-    get_step_checker,
-)
 from weaklink.harness.drivers.sim.divergence import StateSample, make_sample
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.drivers.sim.introspection import (
@@ -41,6 +25,22 @@ from weaklink.harness.drivers.sim.introspection import (
 from weaklink.harness.drivers.sim.message_tracking import MessageQueues, TrackingSimulator
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverConfig, InterpreterPort
+from weaklink.harness.interfaces.state_machine import (
+    ClientStateMachine,
+    Effect,
+    NodeStateMachine,
+    Send,
+    dump_for_comparison,
+)
+from weaklink.harness.interfaces.system import (
+    DelegatingSystem,
+    InvariantChecker,
+    StateMachineSystem,
+    StepChecker,
+    StepMonitor,
+    get_step_checker,
+)
 from weaklink.harness.store.recorded_steps import (
     INVOKE,
     MESSAGE,

@@ -22,19 +22,6 @@ from typing import Any
 from msgspec import msgpack
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import (
-    CancelTimer,
-    CompactWal,
-    CompleteOp,
-    Effect,
-    Message,
-    Persist,
-    PersistSnapshot,
-    RecordObservation,
-    ReportState,
-    Send,
-    SetTimer,
-)
 from weaklink.harness.drivers.sim.cluster import (
     DiskWrite,
     ServiceState,
@@ -48,6 +35,19 @@ from weaklink.harness.drivers.sim.options import ResumeOrder
 from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.state_machine import (
+    CancelTimer,
+    CompactWal,
+    CompleteOp,
+    Effect,
+    Message,
+    Persist,
+    PersistSnapshot,
+    RecordObservation,
+    ReportState,
+    Send,
+    SetTimer,
+)
 from weaklink.nemesis.runtime.busy_periods import BusyPeriods
 from weaklink.nemesis.runtime.triggers import RECEIVES, TriggerSet
 

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.contracts.driver import DriverConfig, DriverResult, InterpreterPort
 from weaklink.harness.drivers.sim.divergence import (
     StateSample,
     describe_conflict,
@@ -28,6 +27,7 @@ from weaklink.harness.drivers.sim.recording_system import (
     StepViolation,
     StopReplay,
 )
+from weaklink.harness.interfaces.driver import DriverConfig, DriverResult, InterpreterPort
 from weaklink.harness.store.recorded_steps import RecordedStep, ValueFormatter
 from weaklink.harness.store.recording import Recording, ReplicaDivergence
 from weaklink.harness.store.recording_builder import build_recording

@@ -7,19 +7,19 @@ from collections.abc import Callable
 from pathlib import Path
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.driver import (
-    DriverConfig,
-    DriverResult,
-    DriverStatus,
-    InterpreterPort,
-)
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.driver import LiveDriver, LiveRun
 from weaklink.harness.drivers.vm.protocol import CHANNEL_PATH
 from weaklink.harness.drivers.vm.stalls import StallGroups
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import (
+    DriverConfig,
+    DriverResult,
+    DriverStatus,
+    InterpreterPort,
+)
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import STALL_ACTIONS, Action, ActionResult, StallAction
 
 

@@ -14,8 +14,8 @@ from typing import Any
 
 import msgspec
 
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.migration.tree_edits import (
     add_defaults,
     expand_name,

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from weaklink.harness.analysis.performance import MIN_REQUESTS, OperationFigures, PhaseFigures
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.text.performance import IMPRECISE_MARK
 from weaklink.harness.store.matrix_record import MatrixRun

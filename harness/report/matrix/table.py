@@ -18,8 +18,8 @@ from weaklink.harness.base.exit_codes import (
     combine_exit_codes,
 )
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.performance import RunPhase
 from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix.bottlenecks import FigureLimit, list_figure_limits

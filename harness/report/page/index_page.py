@@ -28,9 +28,9 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
 )
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.performance import LIMITS_CHECK
 from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet

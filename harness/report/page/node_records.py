@@ -9,9 +9,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import Call
+from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.page.message_selection import (
     ENVELOPE_FIELDS,
     is_client,

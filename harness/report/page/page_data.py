@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.extensions import ExtensionPoint
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import (
     CallDescription,
     describe_call,
@@ -29,6 +28,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.report.page.anomaly_view import PageAnomaly
 from weaklink.harness.report.page.node_periods import (
     NodePeriod,

@@ -12,9 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import dump_plan, format_hosts

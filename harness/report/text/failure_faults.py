@@ -10,9 +10,6 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import Anomaly, CheckResult, LogExcerpt, Verdict
-from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.formatting import (
     format_time,
     join_with_conjunction,
@@ -20,6 +17,9 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
 )
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.interfaces.checker import Anomaly, CheckResult, LogExcerpt, Verdict
+from weaklink.harness.interfaces.findings import Finding
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.fault_table import format_evidence
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures

@@ -20,9 +20,6 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.checker import Anomaly, Verdict, format_log_excerpts
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
@@ -36,6 +33,9 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH
+from weaklink.harness.interfaces.checker import Anomaly, Verdict, format_log_excerpts
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.report import attribution as blame

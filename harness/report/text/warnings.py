@@ -12,15 +12,15 @@ from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.client.served import Outcome
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.service_check import RunStage
-from weaklink.harness.contracts.system import SystemCapabilities
-from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
+from weaklink.harness.clients.served import Outcome
 from weaklink.harness.history.formatting import READ_OPS
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.service_check import RunStage
+from weaklink.harness.interfaces.system import SystemCapabilities
+from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 from weaklink.nemesis.actions import KILL_POINT

@@ -7,14 +7,14 @@ from functools import partial
 
 from weaklink import systems
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.client.padding import pad_values
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.driver import Driver, DriverConfig
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.clients.padding import pad_values
 from weaklink.harness.generator import Generator
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.driver import Driver, DriverConfig
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components

@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.checker import Checker, OnlineChecker
-from weaklink.harness.contracts.driver import Driver, DriverConfig
-from weaklink.harness.contracts.driver_kind import DriverCapabilities
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import Checker, OnlineChecker
+from weaklink.harness.interfaces.driver import Driver, DriverConfig
+from weaklink.harness.interfaces.driver_kind import DriverCapabilities
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.parser import PlanDraft, PlanSource
 from weaklink.harness.plan.schema import LogRules, Plan

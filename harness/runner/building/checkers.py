@@ -14,10 +14,10 @@ from weaklink.checker.run.coverage import CoverageChecker, CoverageDemands
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
-from weaklink.harness.contracts.performance import LIMITS_CHECK
-from weaklink.harness.contracts.system import is_import_path, short_name
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.interfaces.checker import Checker, OnlineChecker, Verdict
+from weaklink.harness.interfaces.performance import LIMITS_CHECK
+from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan

@@ -31,14 +31,14 @@ from weaklink.harness.base.options import (
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.base.project_imports import resolve_module_name
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import StateMachineSystem, System, is_import_path, is_plugin
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.driver import Driver, SystemSpec, select_driver
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.stdio_node import StdioSystem
+from weaklink.harness.interfaces.system import StateMachineSystem, System, is_import_path, is_plugin
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.runner.building.seeded_bugs import (
@@ -160,7 +160,7 @@ def assign_clients(system: System, workload_options: Mapping[str, Any]) -> None:
     """Select the service that a workload's clients use, if the system has services."""
     if not isinstance(system, ExternalSystem):
         return
-    from weaklink.harness.client.services import MultiServiceSystem
+    from weaklink.harness.clients.services import MultiServiceSystem
 
     if isinstance(system, MultiServiceSystem):
         system.assign_clients(str(workload_options.get("service") or ""))

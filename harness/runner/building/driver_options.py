@@ -20,14 +20,14 @@ from weaklink.harness.base.options import (
     Options,
     convert_options,
 )
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.driver import select_driver, select_options
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import StateMachineSystem, System, all_node_ids
 from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions, NetworkBackend
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.vm.options import VmOptions
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
+from weaklink.harness.interfaces.driver import select_driver, select_options
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import StateMachineSystem, System, all_node_ids
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS, DriverProvider
 

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator
 
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.options import OptionError, Options
-from weaklink.harness.contracts.driver import Driver
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.driver import Driver
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 
 

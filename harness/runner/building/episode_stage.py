@@ -9,20 +9,20 @@ from msgspec import Struct, json
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.generator.base import thread_mask
+from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
+from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
+from weaklink.harness.generator.work_limits import limit_pending
+from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
+from weaklink.harness.interfaces.driver import (
     REPLICAS_BEHIND,
     REPLICAS_DIFFER,
     REPLICAS_SETTLED,
     CheckReplicasCommand,
     select_driver,
 )
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.service_check import STAGE_F, RunStage, ServiceReport
-from weaklink.harness.generator.base import thread_mask
-from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
-from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
-from weaklink.harness.generator.work_limits import limit_pending
-from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage, ServiceReport
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, IdleClients, VisitResult

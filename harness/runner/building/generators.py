@@ -10,33 +10,8 @@ from msgspec import json
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import Outcome, classify_outcome
-from weaklink.harness.contracts.checker import OnlineChecker
-from weaklink.harness.contracts.driver import (
-    REPLICAS_BEHIND,
-    REPLICAS_COMPARED,
-    REPLICAS_SETTLED,
-    AwaitReplicasCommand,
-    CompareReplicasCommand,
-    DumpStacksCommand,
-    select_driver,
-)
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.service_check import (
-    MAX_CHECKED_KEYS,
-    MIN_RECOVERY_TIME,
-    SERVICE_REPORT_F,
-    SERVICE_TIMEOUT,
-    STAGE_F,
-    START_TIMEOUT,
-    RecoveryRule,
-    RunStage,
-    ServiceReport,
-    ServiceSymptom,
-)
-from weaklink.harness.contracts.system import StateMachineSystem
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
 from weaklink.harness.generator.routing import RoutingGenerator
 from weaklink.harness.generator.script import (
@@ -49,6 +24,31 @@ from weaklink.harness.generator.script import (
 from weaklink.harness.generator.work_limits import limit_pending, until_event_limit, until_outage
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
+from weaklink.harness.interfaces.checker import OnlineChecker
+from weaklink.harness.interfaces.driver import (
+    REPLICAS_BEHIND,
+    REPLICAS_COMPARED,
+    REPLICAS_SETTLED,
+    AwaitReplicasCommand,
+    CompareReplicasCommand,
+    DumpStacksCommand,
+    select_driver,
+)
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.service_check import (
+    MAX_CHECKED_KEYS,
+    MIN_RECOVERY_TIME,
+    SERVICE_REPORT_F,
+    SERVICE_TIMEOUT,
+    STAGE_F,
+    START_TIMEOUT,
+    RecoveryRule,
+    RunStage,
+    ServiceReport,
+    ServiceSymptom,
+)
+from weaklink.harness.interfaces.system import StateMachineSystem
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.episode_stage import (

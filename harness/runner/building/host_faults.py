@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from weaklink.harness.base.install_hints import require_libraries
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.packages import RunPackages
 

@@ -7,8 +7,12 @@ from contextlib import suppress
 from itertools import chain
 
 from weaklink.harness.base.install_hints import require_libraries
-from weaklink.harness.contracts.external_system import ClientLibrary, ClientSettings, ExternalSystem
-from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.interfaces.external_system import (
+    ClientLibrary,
+    ClientSettings,
+    ExternalSystem,
+)
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.packages.client_libraries import is_in_own_environment, use_libraries
 from weaklink.harness.packages.installation import Installation
 from weaklink.harness.packages.spec import InstalledPackage, PackageSource

@@ -14,11 +14,11 @@ from msgspec.structs import asdict
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
-from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.driver import SystemSpec, select_driver
-from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.checker import Checker
+from weaklink.harness.interfaces.driver import SystemSpec, select_driver
+from weaklink.harness.interfaces.system import System, all_node_ids, is_import_path
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.env_files import check_program_files
 from weaklink.harness.plan.parser import ParsedPlan
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, list_package_names

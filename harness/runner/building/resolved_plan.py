@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from weaklink import systems
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.options import OptionCode, OptionError, OptionErrors
-from weaklink.harness.contracts.driver import SystemSpec, select_driver
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_import_path, node_names
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import SystemSpec, select_driver
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, is_import_path, node_names
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.seeded_bugs import without_bug

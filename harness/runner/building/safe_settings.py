@@ -12,9 +12,9 @@ from typing import Any
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
-from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.fuzz_options import NO_FUZZ_OPTIONS
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

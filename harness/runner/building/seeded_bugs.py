@@ -12,7 +12,7 @@ from typing import cast
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.plugins import import_seeded_bugs
-from weaklink.harness.contracts.workload import SeededVariant, Workload
+from weaklink.harness.interfaces.workload import SeededVariant, Workload
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 

@@ -16,7 +16,7 @@ from weaklink.harness.base.options import (
     OptionPath,
     convert_options,
 )
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
     PROGRAM,

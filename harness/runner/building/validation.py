@@ -13,22 +13,22 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.performance import LIMITS_CHECK
-from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import (
+from weaklink.harness.drivers.sim import message_costs
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver import select_driver
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.performance import LIMITS_CHECK
+from weaklink.harness.interfaces.stdio_node import StdioSystem
+from weaklink.harness.interfaces.system import (
     System,
     all_node_ids,
     check_node,
     is_import_path,
     short_name,
 )
-from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.drivers.sim import message_costs
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, ScheduledOp
 from weaklink.harness.runner.building.system_config import (

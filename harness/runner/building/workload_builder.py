@@ -7,13 +7,13 @@ from typing import Any, NamedTuple, TypeVar
 
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.options import OptionError, OptionErrors, OptionPath
-from weaklink.harness.client.read_ops import READ_OPS
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_import_path, node_names
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.clients.read_ops import READ_OPS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, is_import_path, node_names
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components

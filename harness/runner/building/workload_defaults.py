@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_import_path
-from weaklink.harness.contracts.workload import Workload, omit_znode_delete
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, is_import_path
+from weaklink.harness.interfaces.workload import Workload, omit_znode_delete
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import components
 

@@ -10,9 +10,9 @@ from weaklink import workloads
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, options_type
 from weaklink.harness.base.suggestions import find_misspelling
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import StateMachineSystem, System, is_import_path
-from weaklink.harness.contracts.workload import Workload, omit_znode_delete
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import StateMachineSystem, System, is_import_path
+from weaklink.harness.interfaces.workload import Workload, omit_znode_delete
 from weaklink.harness.plan.schema import Plan
 
 

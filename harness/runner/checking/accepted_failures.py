@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import seeded_bugs
 from weaklink.harness.runner.plans import plan_info

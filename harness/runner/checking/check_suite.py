@@ -18,8 +18,8 @@ from weaklink.checker.base.limited_check import (
 )
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import Checker, CheckResult, CheckStages, iter_check_stages
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Checker, CheckResult, CheckStages, iter_check_stages
 from weaklink.nemesis.recorded.absent_nodes import omit_unrestored_replicas
 
 LIMIT_HINTS = (

@@ -45,7 +45,11 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.history.formats.import_assumptions import describe_assumptions
+from weaklink.harness.history.history import History
+from weaklink.harness.history.micro_op_text import is_plain_op
+from weaklink.harness.history.op import INVOKE, OK
+from weaklink.harness.interfaces.checker import (
     CheckResult,
     CheckStages,
     Detail,
@@ -54,12 +58,8 @@ from weaklink.harness.contracts.checker import (
     apply_gaps,
     iter_check_stages,
 )
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.history.formats.import_assumptions import describe_assumptions
-from weaklink.harness.history.history import History
-from weaklink.harness.history.micro_op_text import is_plain_op
-from weaklink.harness.history.op import INVOKE, OK
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.store import history_loader
 
 T = TypeVar("T")

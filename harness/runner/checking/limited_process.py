@@ -27,7 +27,7 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.checker.base.limited_check import OUT_OF_MEMORY
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.runner.executors.descendants import DescendantProcesses
 
 S = TypeVar("S")

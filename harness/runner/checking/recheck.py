@@ -20,13 +20,13 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.server_settings import DatabaseSettings
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.findings import Finding
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.interfaces.server_settings import DatabaseSettings
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan

@@ -10,11 +10,11 @@ from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.analysis.ledger import get_ledger
-from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverResult
-from weaklink.harness.contracts.driver_kind import DriverCapabilities
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
+from weaklink.harness.interfaces.driver import DriverResult
+from weaklink.harness.interfaces.driver_kind import DriverCapabilities
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.runner.driving import FinishedRun, has_forbidden_patterns

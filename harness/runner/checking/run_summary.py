@@ -14,10 +14,10 @@ from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import CheckResult, Verdict, ViolationAlarm
-from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
+from weaklink.harness.interfaces.checker import CheckResult, Verdict, ViolationAlarm
+from weaklink.harness.interfaces.server_settings import ReportsSettings
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.text.evidence import collect_evidence

@@ -11,8 +11,8 @@ from pathlib import Path
 from weaklink.harness.analysis.file_kinds import FileDamage, FileKinds, StoredFiles
 from weaklink.harness.base.file_globs import generalize_path
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.nemesis.catalog import CORRUPT_FILE
 from weaklink.nemesis.recorded.intervals import find_fault_intervals

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.analysis.event_coverage import AimedFault, RoleHistory
-from weaklink.harness.contracts.system import StateMachineSystem, System
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.system import StateMachineSystem, System
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.nemesis.catalog import NodeEffect, get_declared_name
 from weaklink.nemesis.recorded.intervals import FaultInterval

@@ -26,7 +26,7 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.install_hints import require_libraries
 from weaklink.harness.base.log import log_warning, write_traceback
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.packages.client_libraries import LibraryConflictError
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan

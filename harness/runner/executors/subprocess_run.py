@@ -7,8 +7,8 @@ from typing import TypeVar
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.build import build_plan

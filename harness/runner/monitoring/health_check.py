@@ -9,8 +9,8 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureError
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.served import is_outage_error
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.served import is_outage_error
 from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import FAIL, INVOKE, NEMESIS, OK, Op
 from weaklink.nemesis.catalog import find_fault_kind

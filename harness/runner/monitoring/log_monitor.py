@@ -17,7 +17,6 @@ from msgspec.structs import asdict
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError, truncate_middle
 from weaklink.harness.base.log_patterns import LogPattern, PatternTimeoutError
-from weaklink.harness.contracts.driver import DriverCommand, InterpreterPort
 from weaklink.harness.history.antithesis_assertions import (
     ASSERTION_FILE_GLOB,
     AssertionReport,
@@ -25,6 +24,7 @@ from weaklink.harness.history.antithesis_assertions import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, STUB_CALL_F, Op, observation
+from weaklink.harness.interfaces.driver import DriverCommand, InterpreterPort
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.store.node_logs import (
     NODE_LOG_FILE,

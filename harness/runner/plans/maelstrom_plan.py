@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.options import OptionCode, format_path, options_type
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.reproduction.repro_command import executable_name

@@ -7,10 +7,10 @@ from string import digits
 
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.options import convert_options, options_type
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts
 from weaklink.harness.runner.building.packages import RunPackages
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -7,13 +7,13 @@ from contextlib import suppress
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.driver import select_driver
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_import_path
-from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
+from weaklink.harness.interfaces.driver import select_driver
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, is_import_path
+from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.seeded_bugs import bugs_in_plan

@@ -16,8 +16,8 @@ from weaklink.harness.base.extensions import list_optional_packages
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.parser import PlanDraft, PlanSource, expand_matrix, read_plan
 from weaklink.harness.plan.schema import PROGRAM, Plan

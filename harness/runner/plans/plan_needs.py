@@ -6,8 +6,8 @@ from collections.abc import Callable
 from functools import partial
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.programs.prerequisites import describe_missing_local_programs
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.libraries import require_plan_libraries

@@ -10,7 +10,7 @@ from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import is_quiet, log_warning
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text import junit
 from weaklink.harness.runner.reproduction.repro_command import executable_name

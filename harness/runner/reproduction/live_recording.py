@@ -7,11 +7,11 @@ from pathlib import Path
 
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live.capture.assembly import assemble_capture
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.store.recorded_steps import ValueFormatter
 from weaklink.harness.store.recording_builder import build_recording, save_recording

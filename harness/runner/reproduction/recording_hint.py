@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.reported_run import RecordingHint

@@ -12,13 +12,13 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverConfig, DriverStatus
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.replay_comparison import normalize_events
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.driver import DriverConfig, DriverStatus
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, run_and_record
 from weaklink.harness.runner.reproduction.recording_hint import is_safe_to_simulate

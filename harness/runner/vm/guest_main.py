@@ -17,11 +17,11 @@ import msgspec
 from weaklink.harness.base.errors import UserError, describe_exception
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.interpreter import tune_interpreter
-from weaklink.harness.contracts.driver import DriverStatus
 from weaklink.harness.drivers.vm import protocol
 from weaklink.harness.drivers.vm.protocol import MessageKind
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverStatus
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.runner.building.build import assemble_test, load_built_plan
 from weaklink.harness.runner.driving import drive_and_record

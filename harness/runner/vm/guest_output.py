@@ -11,11 +11,11 @@ import msgspec
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.file_names import RUN_LOG_FILE
-from weaklink.harness.contracts.driver import DriverStatus
 from weaklink.harness.drivers.vm import protocol
 from weaklink.harness.drivers.vm.protocol import GuestMessage, MalformedMessageError, MessageKind
 from weaklink.harness.drivers.vm.recording import RECORDING_FILE
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
+from weaklink.harness.interfaces.driver import DriverStatus
 from weaklink.harness.runner.run_options import StatusCallback
 from weaklink.harness.runner.vm.outcome import GuestOutcome
 from weaklink.harness.store.run_directory import (

@@ -15,7 +15,6 @@ from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.hash_seed import HASH_SEED_VARIABLE
 from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.driver import DriverResult, select_options
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.drivers.live.native.native_build import ensure_built
 from weaklink.harness.drivers.live.processes.child_env import INHERITED_VARIABLES
@@ -35,6 +34,7 @@ from weaklink.harness.drivers.vm.recording import (
     describe_host_cpu,
     save_recording,
 )
+from weaklink.harness.interfaces.driver import DriverResult, select_options
 from weaklink.harness.packages.installation import CHANNEL_VARIABLE
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan, dump_plan

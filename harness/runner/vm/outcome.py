@@ -11,10 +11,10 @@ from msgspec.structs import asdict
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.checker import ViolationAlarm
-from weaklink.harness.contracts.driver import ClockSpan, DriverResult
-from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.checker import ViolationAlarm
+from weaklink.harness.interfaces.driver import ClockSpan, DriverResult
+from weaklink.harness.interfaces.gaps import Gap
 
 
 class LiveDriverResult(Struct, frozen=True):

@@ -31,11 +31,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.performance import LIMITS_CHECK
-from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids, is_import_path
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.performance import LIMITS_CHECK
+from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids, is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import DEFAULT_RATE, NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, serialize_duration
-from weaklink.harness.contracts.guarantees import SafeValues, SettingRange
+from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
 
 LOW_THRESHOLDS = (1, 2, 3, 5, 8, 13, 30)  # For example, log entries between snapshots.
 MAX_DURATION_GROWTH = 0.03  # The maximum relative increase of a duration in `perturb_durations`.

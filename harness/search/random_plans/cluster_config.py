@@ -9,10 +9,10 @@ from typing import Any
 
 from weaklink.checker.zookeeper.recipes.herd_effect import MIN_ACQUIRES, HerdEffectChecker
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import StateMachineSystem, is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import (
     DEFAULT_RATE,

@@ -27,8 +27,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.file_kinds import FileDamage, FileKinds
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.experience import Experience

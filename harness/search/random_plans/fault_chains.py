@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.system import System
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import log_uniform, sample_near_boundary
 from weaklink.harness.search.random_plans.tolerated_faults import (

@@ -9,9 +9,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from weaklink.harness.client.spellings import ALL_SPELLINGS
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.features import Feature, Spelling
-from weaklink.harness.contracts.system import System
+from weaklink.harness.clients.spellings import ALL_SPELLINGS
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.features import Feature, Spelling
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_settings

@@ -7,8 +7,8 @@ from random import Random
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis.catalog import get_declared_name

@@ -14,7 +14,7 @@ from random import Random
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import DEFAULT_RATE, UNLIMITED_RATE
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import LOW_THRESHOLDS, log_uniform

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_changes

@@ -11,9 +11,9 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.nemesis.catalog import (

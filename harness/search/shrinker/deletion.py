@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, serialize_duration
-from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.shrinker.explicit_ops import find_counterexample_ops

@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, US, Nanos, parse_duration, serialize_duration
 from weaklink.harness.base.file_globs import generalize_path
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.search.shrinker.plan_times import (
     LIVE_MARGIN,

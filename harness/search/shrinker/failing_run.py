@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.ledger import find_workload_start
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import find_crash_time
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.findings import find_crash_time
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.random_plans.features import list_spellings
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults, get_targets

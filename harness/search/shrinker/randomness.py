@@ -7,7 +7,7 @@ from random import Random
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.random_plans import RESEED_OPTIONS

@@ -12,10 +12,10 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import NodeStateMachine, WalRecord
-from weaklink.harness.contracts.system import StepChecker, StepMonitor
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import NodeStateMachine, WalRecord
+from weaklink.harness.interfaces.system import StepChecker, StepMonitor
 from weaklink.systems.craq.chain_replica import ChainReplica
 from weaklink.systems.craq.cluster_config import (
     NO_CHAIN,

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.state_machine import WalRecord
+from weaklink.harness.interfaces.state_machine import WalRecord
 from weaklink.systems.craq.cluster_config import NO_CHAIN, NO_DISK, initial_slot_owner, key_to_slot
 from weaklink.systems.craq.message import (
     AppendRecord,

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     Effect,
     Message,
     Persist,
@@ -14,7 +15,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     WalRecord,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import ChainConfig, ClusterLayout
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import DiskProbe, DiskProbeReply, LeaseGrant, LeaseRequest

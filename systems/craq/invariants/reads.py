@@ -6,8 +6,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.formatting import format_value
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.systems.craq.invariants.disk import RequestId, SyncedChainState
 from weaklink.systems.craq.invariants.membership import MembershipRules
 from weaklink.systems.craq.message import KEY_MIGRATED, Reply, Request, VersionQuery, VersionReply

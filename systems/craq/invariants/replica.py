@@ -7,8 +7,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Effect, Message, Persist, Send, WalRecord
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Message, Persist, Send, WalRecord
 from weaklink.systems.craq.invariants.disk import SyncedChainState
 from weaklink.systems.craq.invariants.membership import MembershipRules
 from weaklink.systems.craq.invariants.reads import ChainReadRules

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.systems.craq.invariants.disk import RequestId, SyncedChainState
 from weaklink.systems.craq.message import (
     BEGIN,

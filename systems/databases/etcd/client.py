@@ -58,13 +58,13 @@ from msgspec import convert, json, to_builtins
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
-from weaklink.harness.client.stored_values import decode_stored_value, sort_elements
-from weaklink.harness.contracts.external_system import NodeAddress, format_client_error
+from weaklink.harness.clients.http_transport import NodeHttpConnection
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
+from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.formats import etcd_report as report
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
 from weaklink.systems.databases.etcd import spellings as forms
 from weaklink.systems.databases.etcd.gateway import (
     EtcdServerError,

@@ -17,8 +17,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.http_transport import NodeHttpConnection
+from weaklink.harness.history.formats import etcd_report as report
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     GO_FATAL_LOG_PATTERNS,
     ClientLibrary,
     ClientSettings,
@@ -32,10 +34,8 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
 )
-from weaklink.harness.contracts.features import BULK_LOAD, Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.formats import etcd_report as report
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import BULK_LOAD, Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     BuiltInDatabase,

@@ -13,10 +13,10 @@ from random import Random
 
 from msgspec import json
 
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.features import BULK_LOAD, Task
+from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.history.formats.etcd_report import COMPACTED_ERROR
+from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.features import BULK_LOAD, Task
 from weaklink.systems.databases.etcd.gateway import (
     EtcdServerError,
     Message,

@@ -24,11 +24,11 @@ from pymongo.asynchronous.client_session import AsyncClientSession
 from pymongo.read_concern import ReadConcern
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.mongodb.admin import DATABASE, Document, ServerCode
 from weaklink.systems.databases.mongodb.operations import MongoOperations
 from weaklink.systems.databases.options import MongoOptions, MongoWriteConcern

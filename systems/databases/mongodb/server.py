@@ -24,8 +24,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.client.stored_values import sort_elements
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.stored_values import sort_elements
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClientLibrary,
     ClientSettings,
     ClusterContext,
@@ -40,10 +41,9 @@ from weaklink.harness.contracts.external_system import (
     SupportsLeadershipTransfer,
     SupportsMembership,
 )
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.contracts.system import node_names
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
+from weaklink.harness.interfaces.system import node_names
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     OBJECTS,

@@ -14,8 +14,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
-from weaklink.harness.contracts.features import Spelling
+from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
+from weaklink.harness.interfaces.features import Spelling
 from weaklink.systems.databases.mongodb.admin import CollectionSpec, Document
 
 ELEMENTS = "element"  # The collection of all sets.

@@ -13,9 +13,9 @@ from typing import Any
 
 from msgspec import json
 
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 STREAM_NAME = "weaklink"  # The stream of the workload.
 OTHER_STREAM_NAME = "other"  # The stream that the task `fill-stream` creates.

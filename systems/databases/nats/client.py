@@ -29,12 +29,12 @@ from msgspec import json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.client.outcome import DefiniteFailureError
-from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
-from weaklink.harness.client.stored_values import decode_stored_value, sort_elements
-from weaklink.harness.contracts.external_system import NodeAddress, format_client_error
+from weaklink.harness.clients.outcome import DefiniteFailureError
+from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
+from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
 from weaklink.systems.databases.nats.api import (
     STREAM_NAME,
     WRONG_LAST_SEQUENCE,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.guarantees import Guarantee, SafeValues
+from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues
 from weaklink.nemesis.tolerance import FaultLimit
 from weaklink.systems.databases.fault_groups import (
     CLOCK_JUMPS,

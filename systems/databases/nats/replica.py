@@ -9,8 +9,8 @@ from uuid import uuid4
 
 from msgspec import json
 
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.nats.api import STREAM_NAME, fetch_local_streams, to_node
 from weaklink.systems.databases.nats.spellings import SCAN_CONSUMERS
 

@@ -10,7 +10,7 @@ from uuid import uuid4
 
 from msgspec import json
 
-from weaklink.harness.client.spellings import OperationSpellings
+from weaklink.harness.clients.spellings import OperationSpellings
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.databases.nats.api import (
     NO_MESSAGE_FOUND,

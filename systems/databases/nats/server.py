@@ -22,7 +22,8 @@ from uuid import uuid4
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     GO_FATAL_LOG_PATTERNS,
     ClientLibrary,
     ClientSettings,
@@ -40,9 +41,8 @@ from weaklink.harness.contracts.external_system import (
     SupportsRoles,
     SupportsStateDump,
 )
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     OBJECTS,

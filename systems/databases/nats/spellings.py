@@ -6,7 +6,7 @@ from enum import Enum, auto
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.features import Spelling
+from weaklink.harness.interfaces.features import Spelling
 from weaklink.systems.databases.options import NatsOptions
 
 

@@ -28,7 +28,8 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.options import OptionError, raise_errors
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClientLibrary,
     ClientSettings,
     ClusterContext,
@@ -41,9 +42,8 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
 )
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.database import (
     OBJECTS,
     BuiltInDatabase,

@@ -10,9 +10,9 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from weaklink.harness.contracts.external_system import ClusterContext, NodeAddress
-from weaklink.harness.contracts.features import BULK_LOAD, Task
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ClusterContext, NodeAddress
+from weaklink.harness.interfaces.features import BULK_LOAD, Task
 from weaklink.systems.databases.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQBrokers, close_connection
 

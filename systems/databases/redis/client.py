@@ -25,15 +25,15 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient
-from weaklink.harness.client.redis_errors import find_rejection_tag
-from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
-from weaklink.harness.client.stored_values import decode_register_or_list
-from weaklink.harness.contracts.external_system import NodeAddress, format_client_error
+from weaklink.harness.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient
+from weaklink.harness.clients.redis_errors import find_rejection_tag
+from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
+from weaklink.harness.clients.stored_values import decode_register_or_list
 from weaklink.harness.history.op import FAIL, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
 from weaklink.systems.databases.redis.connection import (
     Command,
     execute,

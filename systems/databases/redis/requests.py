@@ -11,8 +11,8 @@ from zlib import crc32
 
 from msgspec import json
 
-from weaklink.harness.client.spellings import OperationSpellings
-from weaklink.harness.client.stored_values import (
+from weaklink.harness.clients.spellings import OperationSpellings
+from weaklink.harness.clients.stored_values import (
     decode_register_or_list,
     decode_stored_value,
     sort_elements,

@@ -27,15 +27,16 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.client.outcome import ClassifyingClient, WrittenStrings
-from weaklink.harness.client.redis import RedisClientFactory
-from weaklink.harness.client.request_rendering import (
+from weaklink.harness.clients.outcome import ClassifyingClient, WrittenStrings
+from weaklink.harness.clients.redis import RedisClientFactory
+from weaklink.harness.clients.request_rendering import (
     check_placeholders,
     example_placeholders,
     find_keyless_requests,
     find_value_requests,
 )
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClientLibrary,
     ClientSettings,
     ClusterContext,
@@ -50,10 +51,9 @@ from weaklink.harness.contracts.external_system import (
     SupportsLeadershipTransfer,
     SupportsMembership,
 )
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.contracts.system import manager_names
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
+from weaklink.harness.interfaces.system import manager_names
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     BuiltInDatabase,

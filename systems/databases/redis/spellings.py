@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from weaklink.harness.contracts.features import Spelling
+from weaklink.harness.interfaces.features import Spelling
 from weaklink.systems.databases.redis.connection import pair_fields
 
 

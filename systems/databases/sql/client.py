@@ -31,14 +31,14 @@ from weaklink.harness.base.options import (
     Options,
 )
 from weaklink.harness.base.request_trace import trace_request, trace_response
-from weaklink.harness.client.declarations import NO_DECLARATIONS, OutcomeDeclarations
-from weaklink.harness.client.outcome import (
+from weaklink.harness.clients.declarations import NO_DECLARATIONS, OutcomeDeclarations
+from weaklink.harness.clients.outcome import (
     MISMATCH_CODES,
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
-from weaklink.harness.client.request_rendering import (
+from weaklink.harness.clients.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
     TAKE_OPERATIONS,
@@ -49,12 +49,12 @@ from weaklink.harness.client.request_rendering import (
     render_text,
     render_value,
 )
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
-from weaklink.harness.client.spellings import SpellingChooser, find_invalid_spellings
-from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
+from weaklink.harness.clients.requests import ServiceRequest
+from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.clients.spellings import SpellingChooser, find_invalid_spellings
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.systems.databases.sql.mysql import client as mysql
 from weaklink.systems.databases.sql.operations import (
     BuiltInSql,

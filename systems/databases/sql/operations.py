@@ -26,10 +26,10 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.declarations import NO_DECLARATIONS, OutcomeDeclarations
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.client.spellings import OperationSpellings, SpellingChooser
-from weaklink.harness.client.stored_values import (
+from weaklink.harness.clients.declarations import NO_DECLARATIONS, OutcomeDeclarations
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
+from weaklink.harness.clients.stored_values import (
     decode_register_or_list,
     decode_stored_value,
     sort_elements,

@@ -18,17 +18,17 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.harness.base.options import OptionError, raise_errors
-from weaklink.harness.client.outcome import ClassifyingClient, WrittenStrings
-from weaklink.harness.client.request_rendering import (
+from weaklink.harness.clients.outcome import ClassifyingClient, WrittenStrings
+from weaklink.harness.clients.request_rendering import (
     READ_OPERATIONS,
     example_placeholders,
     find_keyless_requests,
     find_value_requests,
 )
-from weaklink.harness.contracts.external_system import ClusterContext, ExternalClient, NodeAddress
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ClusterContext, ExternalClient, NodeAddress
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.databases.database import OBJECTS, BuiltInDatabase, make_settings
 from weaklink.systems.databases.options import SqlOptions

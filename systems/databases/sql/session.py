@@ -19,15 +19,19 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.client.declarations import NO_DECLARATIONS, ErrorResponse, OutcomeDeclarations
-from weaklink.harness.client.outcome import (
+from weaklink.harness.clients.declarations import (
+    NO_DECLARATIONS,
+    ErrorResponse,
+    OutcomeDeclarations,
+)
+from weaklink.harness.clients.outcome import (
     DefiniteFailureError,
     IndeterminateError,
     complete_from_failure,
 )
-from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.external_system import format_client_error
 
 CONNECT_TIMEOUT_S = 1
 # The error tag of a statement that is wrong in itself, such as one with a syntax error.

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.features import Spelling
+from weaklink.harness.interfaces.features import Spelling
 
 TABLE = "table"
 LOOKUP = "lookup"

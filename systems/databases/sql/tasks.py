@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from weaklink.harness.contracts.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.features import BULK_LOAD, Task
 
 BULK_TABLE = "weaklink_bulk"  # `bulk-delete` drops it, so no plan may use the name by accident.
 BULK_KEY_SUFFIX = "-bulk"  # Of the unchecked rows between the workload's keys.

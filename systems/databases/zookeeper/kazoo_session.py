@@ -29,9 +29,9 @@ from kazoo.protocol import serialization as wire
 from kazoo.protocol.states import EventType, KazooState, KeeperState
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.external_system import ObservationCallback
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import observation
+from weaklink.harness.interfaces.external_system import ObservationCallback
 
 KAZOO_LOGGER = logging.getLogger("weaklink.kazoo")
 KAZOO_LOGGER.addHandler(logging.NullHandler())

@@ -26,8 +26,10 @@ from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.client.stored_values import decode_stored_value
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.stored_values import decode_stored_value
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
+from weaklink.harness.interfaces.external_system import (
     ClientLibrary,
     ClientSettings,
     ClusterContext,
@@ -41,10 +43,8 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     SupportsMembership,
 )
-from weaklink.harness.contracts.features import Feature, Task
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
+from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import ADD_NODE, Role
 from weaklink.systems.databases.database import BuiltInDatabase, format_section, make_settings
 from weaklink.systems.databases.options import ZooKeeperServerOptions

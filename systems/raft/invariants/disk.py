@@ -6,8 +6,8 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import WalRecord
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import WalRecord
 from weaklink.systems.raft.identity import FOUNDER, JOINER, UNENROLLED, UNKNOWN_DISK_ID
 from weaklink.systems.raft.message import (
     HardState,

@@ -7,8 +7,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.systems.raft.invariants.disk import SyncedRaftState, is_majority
 from weaklink.systems.raft.message import RequestVote, RequestVoteReply, TimeoutNow
 from weaklink.systems.raft.node import RaftNode

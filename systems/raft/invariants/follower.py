@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Message
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.message import (
     AppendAccepted,

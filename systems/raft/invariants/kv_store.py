@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import NodeStateMachine, WalRecord
-from weaklink.harness.contracts.system import StepChecker, StepMonitor
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import NodeStateMachine, WalRecord
+from weaklink.harness.interfaces.system import StepChecker, StepMonitor
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.monitor import RaftMonitor
 from weaklink.systems.raft.kv_message import KvRead, KvReply

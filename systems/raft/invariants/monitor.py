@@ -7,7 +7,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     CompactWal,
     Effect,
     Message,
@@ -16,7 +17,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     WalRecord,
 )
-from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.invariants.election import CandidateRules, VoterRules

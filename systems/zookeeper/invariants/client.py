@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Effect, Message, Send
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Message, Send
 from weaklink.systems.zookeeper.invariants.connection import TRIGGERED_WATCHES, find_watch
 from weaklink.systems.zookeeper.message import (
     ConnectRequest,

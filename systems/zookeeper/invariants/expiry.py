@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable
 
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.systems.zookeeper.message import SessionPing, SessionRequest, TouchSessions
 
 

@@ -8,7 +8,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
     Effect,
     Message,
     NodeStateMachine,
@@ -16,8 +17,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     WalRecord,
 )
-from weaklink.harness.contracts.system import StepChecker, StepMonitor
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import StepChecker, StepMonitor
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.monitor import RaftMonitor
 from weaklink.systems.raft.message import LogSuffix, position_to_index

@@ -14,9 +14,9 @@ from itertools import count
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.client_protocol import AdapterPort
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.client_protocol import AdapterPort
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.systems.zookeeper.data_tree import write_size
 from weaklink.systems.zookeeper.message import (
     WRITE_TYPES,

@@ -16,8 +16,8 @@ import pytest
 
 import weaklink
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.campaign_result import CampaignResult

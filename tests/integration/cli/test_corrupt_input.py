@@ -16,7 +16,7 @@ from weaklink import MODELS
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan

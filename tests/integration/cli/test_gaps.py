@@ -10,8 +10,8 @@ import pytest
 from weaklink import plugin
 from weaklink.checker.run.stats import StatsChecker
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.pytest_plugin import WeaklinkFixture
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 

@@ -34,11 +34,11 @@ APPLICATION_MODULES = (
     "apps.*",
     "harness.base.request_trace",
     "harness.base.tls_contexts",
-    "harness.client.http*",
-    "harness.client.redis",
-    "harness.client.request*",
-    "harness.client.response*",
-    "harness.client.service*",
+    "harness.clients.http*",
+    "harness.clients.redis",
+    "harness.clients.request*",
+    "harness.clients.response*",
+    "harness.clients.service*",
     "harness.drivers.live.platforms.*addresses",
     "harness.drivers.live.programs.cluster*",
     "harness.drivers.live.programs.launcher",
@@ -47,7 +47,7 @@ APPLICATION_MODULES = (
     "harness.drivers.live.links.*relay*",
     "nemesis.faults.connection_reset",
     "systems.databases*",
-    "systems.services*",
+    "systems.programs*",
 )
 # These declare what apps/ adds to the commands and plans, so any run may import them.
 SHARED_DECLARATIONS = {

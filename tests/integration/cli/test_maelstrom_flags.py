@@ -14,7 +14,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands import maelstrom
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.plans.maelstrom_plan import (

@@ -24,7 +24,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.log import write_traceback
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.progress import show_count_progress
-from weaklink.harness.contracts.driver import DriverResult
+from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.report.anomaly_files import OUTPUT_SUFFIXES
 from weaklink.harness.runner.driving import disk_full_error

@@ -43,7 +43,7 @@ import sys
 import weaklink.harness.drivers.live.state_machines.node_main
 import weaklink.harness.drivers.live.links.proxy_main
 from weaklink.harness.runner.building.components import build_system
-from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.systems import REGISTRY
 for name in REGISTRY:
     build_system(SystemSpec(name, 3, {"bin": sys.executable} if name == "maelstrom" else {}))

@@ -18,8 +18,15 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
+from weaklink.harness.drivers.live.platforms import backend_selection
+from weaklink.harness.drivers.live.platforms.local import addresses as local_network
+from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
+from weaklink.harness.drivers.live.programs import cluster as external_cluster
+from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures
+from weaklink.harness.history.op import fail, info, invoke, observation, ok
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import (
     ClientLibrary,
     ClientSettings,
     ExternalSystem,
@@ -33,20 +40,13 @@ from weaklink.harness.contracts.external_system import (
     NodeAddress,
     NodeSettings,
 )
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompleteOp,
     RecordObservation,
     Send,
     SetTimer,
 )
-from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
-from weaklink.harness.drivers.live.platforms import backend_selection
-from weaklink.harness.drivers.live.platforms.local import addresses as local_network
-from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
-from weaklink.harness.drivers.live.programs import cluster as external_cluster
-from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures
-from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.build import load_plan

@@ -14,7 +14,7 @@ from tests.integration.live.test_agent import LocalAgentHost
 from tests.integration.live.test_run_isolation import SERVER_SOURCE, write_plan
 from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, RunReaper
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
-from weaklink.systems.services.commands import capture_command
+from weaklink.systems.programs.commands import capture_command
 
 
 @pytest.mark.parametrize("place", ["controller", "local host", "remote host"])

@@ -6,7 +6,9 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.drivers.live.client_pool import ExternalClientGateway
+from weaklink.harness.history.op import Op, invoke, ok
+from weaklink.harness.interfaces.external_system import (
     ClientSettings,
     GatewayCancel,
     GatewayRequest,
@@ -14,8 +16,6 @@ from weaklink.harness.contracts.external_system import (
     GatewayStarted,
     NodeAddress,
 )
-from weaklink.harness.drivers.live.client_pool import ExternalClientGateway
-from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.systems.databases.etcd.server import EtcdSystem
 
 ADDRESSES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}

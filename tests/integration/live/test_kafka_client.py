@@ -15,10 +15,10 @@ import weaklink
 from tests.support import kafka_broker
 from tests.support.kafka_broker import NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, MockKafkaBroker
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.client.kafka import KafkaClientOptions
-from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
+from weaklink.harness.clients.kafka import KafkaClientOptions
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.services.client_config import ClientOptions, make_client_factory
+from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.systems.programs.client_config import ClientOptions, make_client_factory
 
 pytest.importorskip("confluent_kafka")
 pytestmark = pytest.mark.live

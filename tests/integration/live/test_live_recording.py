@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
 from weaklink.harness.base.durations import HOUR
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver import DriverConfig, DriverResult
 from weaklink.harness.drivers.live.capture import assembly
 from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, CaptureManifest
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.driver import DriverConfig, DriverResult
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.reproduction import live_recording

@@ -20,8 +20,8 @@ from tests.support.run_page import read_page_data
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.programs.stdio_cluster import InFlightMessage, InMemoryFabric
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 from weaklink.nemesis.actions import DropLinks

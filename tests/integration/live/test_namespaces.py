@@ -36,16 +36,16 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT, SCRIPT_PYTHONPATH
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.drivers.live.platforms import capability_probe
+from weaklink.harness.drivers.live.platforms.capability_probe import which
+from weaklink.harness.interfaces.driver import (
     DriverConfig,
     DriverResult,
     DriverStatus,
     InterpreterPort,
 )
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.platforms import capability_probe
-from weaklink.harness.drivers.live.platforms.capability_probe import which
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions

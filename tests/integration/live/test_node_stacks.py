@@ -17,10 +17,10 @@ from tests.support.conformance.scenario import GetView, InjectActions, ScenarioS
 from tests.support.live.scripted_programs import run_on_program
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.contracts.driver import DumpStacksCommand
 from weaklink.harness.drivers.live.processes.stack_dump import dump_stacks, read_core_stack
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.script import tell_driver
+from weaklink.harness.interfaces.driver import DumpStacksCommand
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.report.text.stacks import condense_dump, select_stacks
 from weaklink.harness.runner.building.build import assemble_test

@@ -17,10 +17,10 @@ from tests.support.live.leaked_processes import find_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.links.connections import FrameCodec
 from weaklink.harness.drivers.live.links.proxy_fabric import ProxyFabric
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.store.run_directory import RunDirectory
 from weaklink.systems.toy import ToyMessage, ToyRequest

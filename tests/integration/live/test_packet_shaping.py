@@ -27,8 +27,8 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.links import nftables_fabric
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import CLIENTS, DropLinks, HealLinks, ShapeLinks
 

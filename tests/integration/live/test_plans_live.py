@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tests.support.common_plugin import probe_capabilities
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.seeds import Seeds
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run_options import Retention

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.clocks.faketime import add_reuseport_preload
 from weaklink.harness.drivers.live.platforms.port_reservation import (
     PortReservation,
@@ -20,6 +19,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
     query_listening_ports,
     read_listening_ports,
 )
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 pytestmark = [
     pytest.mark.linux,

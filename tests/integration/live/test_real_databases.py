@@ -14,7 +14,7 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from tests.support.database_guarantees import list_configurations, make_guarantee_plan
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.contracts.external_system import ClusterContext, ExternalClient, NodeAddress
+from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.op import SPELLINGS_REPORT, Op, invoke
+from weaklink.harness.interfaces.external_system import ClusterContext, ExternalClient, NodeAddress
 from weaklink.harness.packages.installation import Installation
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
 from weaklink.systems.databases.database import database_password

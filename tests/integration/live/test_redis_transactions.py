@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
 from weaklink.systems.databases.redis.client import RedisSentinelClient
 from weaklink.systems.databases.redis.server import RedisSystem
-from weaklink.systems.services.client_config import ClientOptions, make_client_factory
+from weaklink.systems.programs.client_config import ClientOptions, make_client_factory
 
 redis = pytest.importorskip("redis")
 pytestmark = [pytest.mark.live, pytest.mark.needs("system: redis")]

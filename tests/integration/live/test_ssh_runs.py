@@ -31,7 +31,7 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
@@ -269,7 +269,7 @@ def test_custom_system_runs_on_remote_hosts(
     sshd: SshTestServers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "own_system.py").write_text(
-        "from weaklink.harness.contracts.system import plugin\n"
+        "from weaklink.harness.interfaces.system import plugin\n"
         "from echo_system import system\n\n\n"
         "@plugin\ndef mine(nodes, **options):\n    return system(nodes=nodes, **options)\n"
     )

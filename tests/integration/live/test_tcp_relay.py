@@ -16,12 +16,12 @@ import pytest
 
 from tests.support.builders.programs import make_program
 from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.links import peer_identity
 from weaklink.harness.drivers.live.links.nftables_fabric import NftablesFabric, ShapingSupport
 from weaklink.harness.drivers.live.links.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DropLinks, HealLinks, ShapeLinks
 
 LOCALHOST = "127.0.0.1"

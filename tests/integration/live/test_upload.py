@@ -26,7 +26,7 @@ from weaklink.harness.drivers.live.platforms import capability_probe, host_files
 from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp
 from weaklink.harness.drivers.live.platforms.ssh import nat
 from weaklink.harness.runner.building import components
-from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.interfaces.driver import SystemSpec
 for system in sys.argv[1:]:
     components.build_system(SystemSpec(system, 3, {}))
 places = {m.__file__ for m in sys.modules.values() if getattr(m, "__file__", None)}
@@ -50,7 +50,7 @@ def test_bare_python_runs_nodes_from_the_archives(
     (source_dir / "sent_system").mkdir(parents=True)
     (source_dir / "sent_system/__init__.py").write_text("")
     (source_dir / "sent_system/main.py").write_text(
-        "import sent_words\nfrom weaklink.harness.contracts.system import plugin\n\n"
+        "import sent_words\nfrom weaklink.harness.interfaces.system import plugin\n\n"
         "@plugin\ndef Own(nodes):\n    return sent_words.ToySystem(nodes)\n"
     )
     (source_dir / "sent_words.py").write_text(

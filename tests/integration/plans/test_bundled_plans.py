@@ -12,7 +12,7 @@ from tests.support.paths import ROOT, bundled_system_plans
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan

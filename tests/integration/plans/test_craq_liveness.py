@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

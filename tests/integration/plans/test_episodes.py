@@ -10,9 +10,9 @@ from tests.support.fakes.scripted_store import ScriptedStore, StoreRequest, run_
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.service_check import RunStage
-from weaklink.harness.contracts.system import plugin
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.service_check import RunStage
+from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.coverage_table import tabulate_episodes
 from weaklink.harness.runner.building.build import load_plan

@@ -10,13 +10,13 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F, Op
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan

@@ -15,7 +15,7 @@ from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.analysis.performance import PhaseFigures
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.runner.building.build import load_plan
 
 PROTOCOLS = [

@@ -14,7 +14,7 @@ import pytest
 import weaklink
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.service_check import RunStage
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.random_plans import generate_plan

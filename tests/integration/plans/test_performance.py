@@ -18,8 +18,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.gaps import GapCode
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.checking.run_performance import find_basis

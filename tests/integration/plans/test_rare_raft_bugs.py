@@ -13,7 +13,7 @@ import pytest
 
 from bench.bugs.search import inject_bug, run_trial
 from tests.support.suites_plugin import list_variant_params
-from weaklink.harness.contracts.system import NullInvariantChecker
+from weaklink.harness.interfaces.system import NullInvariantChecker
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore
 

@@ -10,7 +10,7 @@ import yaml
 
 from bench.bugs.search import inject_bug, run_trial
 from tests.support.suites_plugin import list_variant_params
-from weaklink.harness.contracts.system import NullInvariantChecker
+from weaklink.harness.interfaces.system import NullInvariantChecker
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.search.random_plans import generate_plan

@@ -9,7 +9,7 @@ import pytest
 
 import weaklink
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 

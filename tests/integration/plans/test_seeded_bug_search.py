@@ -24,7 +24,7 @@ from bench.bugs.search import (
 )
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.state_machine import NodeStateMachine
+from weaklink.harness.interfaces.state_machine import NodeStateMachine
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.seeded_bugs import workload_bugs

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.state_machine import Effect
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.state_machine import Effect
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

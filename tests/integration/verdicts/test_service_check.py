@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.integration.verdicts.matrix.store_adapter import Store
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

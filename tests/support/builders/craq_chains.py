@@ -8,8 +8,8 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, Persist, Send
 from weaklink.systems.craq.cluster_config import (
     NO_DISK,
     ChainConfig,

@@ -6,8 +6,8 @@ from typing import Any
 
 from tests.support.builders.histories import fault_op
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.op import WATCH
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.recorded.episodes import EPISODE_END_F, EPISODE_START_F
 

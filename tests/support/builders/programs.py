@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path
-from weaklink.systems.services.client_config import ClientOptions
-from weaklink.systems.services.program import ProgramSystem
-from weaklink.systems.services.program_options import ProgramOptions
+from weaklink.systems.programs.client_config import ClientOptions
+from weaklink.systems.programs.program import ProgramSystem
+from weaklink.systems.programs.program_options import ProgramOptions
 
 # The `client` of a program, for the workloads `register` and `load`.
 REGISTER_CLIENT = {

@@ -14,7 +14,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompactWal,
     Effect,
@@ -25,7 +25,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     WalRecord,
 )
-from weaklink.harness.contracts.system import StepMonitor
+from weaklink.harness.interfaces.system import StepMonitor
 from weaklink.systems.raft.invariants.kv_store import KvInvariants
 from weaklink.systems.raft.kv_message import KvWrite
 from weaklink.systems.raft.kv_state_machine import Put

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from tests.golden.trace_files import trace_path
 from tests.golden.trace_interpreter import TraceInterpreter
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Effect, Persist, Send
-from weaklink.harness.contracts.system import StepMonitor
+from weaklink.harness.interfaces.state_machine import Effect, Persist, Send
+from weaklink.harness.interfaces.system import StepMonitor
 
 
 @dataclass

@@ -28,8 +28,8 @@ from tests.support.conformance.scenario import (
     run_scenario,
 )
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
-from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
+from weaklink.harness.interfaces.driver import Driver
 from weaklink.nemesis.actions import (
     CLIENTS,
     Action,

@@ -24,7 +24,8 @@ from typing import Any
 from msgspec import UNSET, Struct, structs
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
+from weaklink.harness.interfaces.driver import (
     Driver,
     DriverCommand,
     DriverConfig,
@@ -35,9 +36,8 @@ from weaklink.harness.contracts.driver import (
     SystemSpec,
     WakeCommand,
 )
-from weaklink.harness.contracts.service_time import ServiceTimes
-from weaklink.harness.contracts.system import System
-from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
+from weaklink.harness.interfaces.service_time import ServiceTimes
+from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import Action, ActionResult, ClusterView
 
 

@@ -13,9 +13,9 @@ from bench.bugs.raft import VARIANTS as RAFT
 from bench.bugs.zookeeper import VARIANTS as ZOOKEEPER
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options, options_type
-from weaklink.harness.contracts.state_machine import Effect, NodeStateMachine, Persist
-from weaklink.harness.contracts.system import plugin
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Effect, NodeStateMachine, Persist
+from weaklink.harness.interfaces.system import plugin
 from weaklink.systems.craq.message import AppendRecord
 from weaklink.systems.craq.node import CraqNode
 from weaklink.systems.craq.system import Craq

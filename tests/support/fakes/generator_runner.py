@@ -8,16 +8,16 @@ from itertools import count
 from random import Random
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.generator.base import GeneratorLike
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.op import INVOKE, Op, fail, info, ok
+from weaklink.harness.interfaces.driver import (
     DumpStacksCommand,
     InjectCommand,
     InvokeCommand,
     StopCommand,
     WakeCommand,
 )
-from weaklink.harness.generator.base import GeneratorLike
-from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.op import INVOKE, Op, fail, info, ok
 
 Responder = Callable[[Op, Random], Op]
 

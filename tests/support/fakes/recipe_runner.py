@@ -9,11 +9,11 @@ from typing import Any
 from tests.support.fakes.zookeeper_server import FakeZkSimulation, FakeZkWatchEvent
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.driver import InvokeCommand, StopCommand, WakeCommand
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
+from weaklink.harness.interfaces.driver import InvokeCommand, StopCommand, WakeCommand
+from weaklink.harness.interfaces.workload import Workload
 
 
 def drop_randomly(

@@ -11,16 +11,16 @@ from msgspec.structs import replace
 
 from weaklink import StateMachineSystem, plugin
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.interfaces.state_machine import (
     CompleteOp,
     Effect,
     Message,
     NodeStateMachine,
     SetTimer,
 )
-from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

@@ -9,8 +9,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration, Options
-from weaklink.harness.contracts.liveness import ClusterHealth
-from weaklink.harness.contracts.state_machine import Effect, NodeStateMachine, Send, SetTimer
+from weaklink.harness.interfaces.liveness import ClusterHealth
+from weaklink.harness.interfaces.state_machine import Effect, NodeStateMachine, Send, SetTimer
 from weaklink.systems.toy import ToyOptions, ToyReply, ToySystem
 
 

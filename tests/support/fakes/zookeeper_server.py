@@ -26,7 +26,9 @@ from msgspec import Struct, json
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, observation, ok
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     ClientStateMachine,
     CompleteOp,
@@ -36,8 +38,6 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, observation, ok
 
 SERVER_ID = "n1"
 EPOCH_PREFIX = 1 << 32

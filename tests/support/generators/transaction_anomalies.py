@@ -11,8 +11,8 @@ from tests.unit.checker.transactions.test_list_append_differential import random
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.transactions.isolation_levels import LEVELS
-from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Anomaly
 
 LEVEL_NAMES = [*(level.name for level in LEVELS), "linearizable keys"]
 

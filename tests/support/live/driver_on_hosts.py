@@ -7,13 +7,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.driver import (
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.interfaces.driver import (
     DriverConfig,
     DriverResult,
     DriverStatus,
     InterpreterPort,
 )
-from weaklink.harness.drivers.live.driver import LiveDriver
 
 
 class LiveDriverOnHosts:

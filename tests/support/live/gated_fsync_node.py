@@ -21,8 +21,6 @@ from typing import Any
 import uvloop
 from echo_system import EchoReply, EchoRequest, EchoSystem
 
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.drivers.live.links.connections import (
     LOOPBACK,
     FrameCodec,
@@ -31,6 +29,8 @@ from weaklink.harness.drivers.live.links.connections import (
 )
 from weaklink.harness.drivers.live.processes import control_channel
 from weaklink.harness.drivers.live.state_machines.node_main import NodeRuntime
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.state_machine import Message
 
 SECRET = b"of this run"
 MARKER_ID = -1  # Of a reply that answers no request.

@@ -22,10 +22,15 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import ClientWrapper, DriverConfig
-from weaklink.harness.contracts.state_machine import ClientStateMachine, CompleteOp, Effect, Message
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import ClientWrapper, DriverConfig
+from weaklink.harness.interfaces.state_machine import (
+    ClientStateMachine,
+    CompleteOp,
+    Effect,
+    Message,
+)
 from weaklink.harness.plan.schema import Plan
 
 # Yields requests to the system, receives their completions, and returns the client's completion.

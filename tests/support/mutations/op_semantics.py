@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.op import Op
 
 # These are not plain writes, or their responses cannot be faked.

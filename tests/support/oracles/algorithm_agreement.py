@@ -41,10 +41,10 @@ from weaklink.checker.linearizability.search.native.tables import TabulatedSteps
 from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import StackModel
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import Verdict
 
 MAX_TABLE_SIZE = 50, 500  # States and entries. Larger tables skip the compiled search.
 

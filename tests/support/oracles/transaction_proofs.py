@@ -25,7 +25,7 @@ from weaklink.checker.transactions.isolation_levels import (
 )
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadsFrom
 from weaklink.checker.transactions.solver import LevelResult, check_level
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 
 OBSERVED_EDGE_KINDS = {"wr", "session", "time"}
 TxnEvent = tuple[int, int]  # (transaction, 0 for its start or 1 for its commit)

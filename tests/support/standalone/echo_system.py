@@ -38,7 +38,9 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos, parse_duration
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op, info, observation, ok
+from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompactWal,
     CompleteOp,
@@ -52,15 +54,13 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
     make_node_state,
 )
-from weaklink.harness.contracts.system import (
+from weaklink.harness.interfaces.system import (
     CarriedOperations,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
     plugin,
 )
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import Op, info, observation, ok
 
 
 class EchoRequest(Struct, frozen=True, tag=True):

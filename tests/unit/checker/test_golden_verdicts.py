@@ -34,8 +34,8 @@ from weaklink import MODELS, LinearizabilityChecker, TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.order_search import check_by_search
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.store.history_loader import load
 from weaklink.harness.store.signature import FailureSignature
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.zookeeper.server import _server_id
 
 

@@ -7,9 +7,9 @@ import pytest
 from bench.bugs.inject import SystemPatch, patch_node
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
-from weaklink.harness.contracts.workload import copy_with
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids
+from weaklink.harness.interfaces.workload import copy_with
 from weaklink.harness.runner.building.components import build_system
 from weaklink.harness.runner.building.seeded_bugs import system_bugs
 

@@ -9,7 +9,7 @@ import pytest
 from tests.support.options import invalid_paths
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.contracts.stdio_node import Topology
+from weaklink.harness.interfaces.stdio_node import Topology
 from weaklink.systems import REGISTRY, SEEDED_BUG_MODULES
 from weaklink.systems.maelstrom.system import TOPOLOGIES
 

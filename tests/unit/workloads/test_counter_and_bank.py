@@ -14,9 +14,9 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.workloads import REGISTRY

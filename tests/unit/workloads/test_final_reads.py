@@ -9,8 +9,8 @@ import pytest
 
 from tests.support.fakes.generator_runner import run_generator
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.driver import REPLICAS_SETTLED
 from weaklink.harness.history.op import NEMESIS, Op, fail, observation, ok
+from weaklink.harness.interfaces.driver import REPLICAS_SETTLED
 from weaklink.workloads import IMPORT_PATHS, REGISTRY
 from weaklink.workloads.queue import DrainedQueueOptions, build_queue_workload
 from weaklink.workloads.transactions import TransactionsOptions, build_rw_register_workload

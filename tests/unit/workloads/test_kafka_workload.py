@@ -13,7 +13,7 @@ from tests.support.fakes.generator_runner import run_generator
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.client.served import Outcome, classify_outcome
+from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok

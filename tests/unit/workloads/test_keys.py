@@ -11,7 +11,7 @@ import pytest
 from tests.support.fakes.generator_runner import get_invocations, run_generator
 from tests.support.options import build_workload
 from weaklink.harness import generator as gen
-from weaklink.harness.client.read_ops import is_read
+from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.workloads import REGISTRY
 from weaklink.workloads.keys import KeyPool, KeyPoolOptions

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from tests.support.options import build_workload
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.workloads import REGISTRY
 from weaklink.workloads.lease_lock import LeaseLockClient, LeaseLockSettings
 

@@ -18,9 +18,9 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, invoke, ok
+from weaklink.harness.interfaces.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan

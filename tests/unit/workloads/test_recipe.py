@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.support.fakes.zookeeper_server import FakeZkSimulation
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.composite_ops import (
+from weaklink.harness.clients.composite_ops import (
     AwaitEvent,
     CrashClient,
     PauseClient,
@@ -17,8 +17,8 @@ from weaklink.harness.client.composite_ops import (
     RecipeSleep,
     SubOp,
 )
-from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
 
 RecipeScript = Callable[[RecipeClient, Op], RecipeCoroutine]
 

@@ -42,9 +42,9 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import trace_step
-from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.contracts.external_system import ClientSettings
+from weaklink.harness.clients.request_outcome import RequestOutcome
 from weaklink.harness.history.op import OK, Op, fail
+from weaklink.harness.interfaces.external_system import ClientSettings
 
 START_TIMEOUT_S = 30.0  # Before the workload, `on_start` is retried for this long.
 START_RETRY_DELAY_S = 0.5

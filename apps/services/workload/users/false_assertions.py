@@ -14,7 +14,7 @@ from weaklink.apps.services.operation_outcome import AssertionOutcome
 from weaklink.apps.services.workload.users.assertions import is_instrumented
 from weaklink.apps.services.workload.users.http_tracking import RequestLog
 from weaklink.apps.services.workload.users.session import CallResult
-from weaklink.harness.client.request_outcome import RequestOutcome, is_served_status
+from weaklink.harness.clients.request_outcome import RequestOutcome, is_served_status
 from weaklink.harness.history.op import INFO, OK
 from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 

@@ -13,16 +13,16 @@ from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.apps.services.workload.response_lists import outline_list
 from weaklink.apps.services.workload.users.assertions import HOOKS
 from weaklink.harness.base.json_path import list_members, parse_body
-from weaklink.harness.client.request_codes import SUSPECTED_ERROR
-from weaklink.harness.client.request_outcome import (
+from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
+from weaklink.harness.clients.request_outcome import (
     SAFE_METHODS,
     RequestOutcome,
     classify_http_response,
     classify_transport_error,
     describe_request,
 )
-from weaklink.harness.client.requests import HttpRequest, ResponseCondition
-from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.clients.requests import HttpRequest, ResponseCondition
+from weaklink.harness.clients.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, OK
 
 # The redirects that are not errors. After 301, a client repeats a write as a GET.

@@ -24,8 +24,8 @@ from weaklink.harness.base.errors import (
     stable_exception_name,
     truncate_middle,
 )
-from weaklink.harness.client.request_codes import SUSPECTED_ERROR
-from weaklink.harness.client.request_outcome import RequestOutcome
+from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
+from weaklink.harness.clients.request_outcome import RequestOutcome
 from weaklink.harness.history.op import FAIL, INFO, OK
 
 # No response of the system can cause these.

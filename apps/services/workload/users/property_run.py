@@ -53,11 +53,11 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling, truncate_middle
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionErrors, convert_options
-from weaklink.harness.client.request_codes import SUSPECTED_ERROR
-from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
+from weaklink.harness.clients.request_outcome import RequestOutcome
+from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.history.history import Call
+from weaklink.harness.interfaces.external_system import NodeAddresses
 
 T = TypeVar("T")
 MIN_EVALUATION_TIMEOUT_S = 60.0  # A function may send one request for each operation.

@@ -17,14 +17,14 @@ from weaklink.apps.services.workload.users.api import User
 from weaklink.apps.services.workload.users.client import ScriptedUser, UserClientFactory
 from weaklink.apps.services.workload.users.property_run import PropertyEvaluator, PropertyTarget
 from weaklink.apps.services.workload.users.session import ServiceUrls
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     NodeAddresses,
     ObservationCallback,
     node_url,
 )
-from weaklink.harness.history.node_state import NodeId
 
 
 class UserCode(Struct, frozen=True):

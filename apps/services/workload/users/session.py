@@ -42,8 +42,8 @@ from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
 from weaklink.harness.base.tls_contexts import get_client_context
-from weaklink.harness.client.http_session import AnyOriginPolicy
-from weaklink.harness.client.request_outcome import SAFE_METHODS, is_served_status
+from weaklink.harness.clients.http_session import AnyOriginPolicy
+from weaklink.harness.clients.request_outcome import SAFE_METHODS, is_served_status
 from weaklink.harness.history.node_state import NodeId
 
 # HTTP requests time out at the deadline. The thread has this much longer to return.

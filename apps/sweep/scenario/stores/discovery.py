@@ -20,10 +20,10 @@ from weaklink.apps.sweep.scenario.stores.stubs import StubReader
 from weaklink.apps.sweep.scenario.stores.tables import StoreReader, TableFilter
 from weaklink.apps.sweep.session_spec import StoreCoverage
 from weaklink.harness.base.install_hints import pip_install_command
-from weaklink.harness.contracts.external_system import node_url
 from weaklink.harness.drivers.live.processes.child_env import locate_working_directory
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.services.program import ProgramSystem
+from weaklink.harness.interfaces.external_system import node_url
+from weaklink.systems.programs.program import ProgramSystem
 
 
 class StoreInventory(Struct):

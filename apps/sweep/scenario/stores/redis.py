@@ -21,9 +21,9 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     count_rows,
 )
 from weaklink.harness.base.secret_names import is_secret_field
-from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
-from weaklink.harness.client.redis import RedisClientFactory, RedisTemplateClient
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 _VERSION_FIELDS = re.compile(
     r"(?m)^(?:run_id|rdb_changes_since_last_save|rdb_last_save_time|rdb_saves|expired_\w*keys"

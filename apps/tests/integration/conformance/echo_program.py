@@ -13,7 +13,8 @@ from echo_system import EchoSystem
 
 from weaklink import plugin
 from weaklink.harness.base.durations import parse_duration
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.op import Op, observation, ok
+from weaklink.harness.interfaces.external_system import (
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
@@ -24,8 +25,7 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     SimulationSupport,
 )
-from weaklink.harness.contracts.system import node_names
-from weaklink.harness.history.op import Op, observation, ok
+from weaklink.harness.interfaces.system import node_names
 
 NODE_SCRIPT = Path(__file__).with_name("echo_node.py")
 

@@ -24,8 +24,8 @@ from weaklink.apps.simulation.host import GuestProcess
 from weaklink.apps.simulation.native_server import NativeServer
 from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.platforms.capability_probe import search_path
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan

@@ -47,7 +47,7 @@ from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.json_path import parse_body, select_path
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import NEMESIS, Op
 

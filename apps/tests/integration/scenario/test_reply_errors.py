@@ -12,7 +12,7 @@ import pytest
 
 from weaklink.apps.sweep.scenario.gate_exchange import BufferedRequest
 from weaklink.apps.sweep.scenario.reply_errors import collect_conditions
-from weaklink.harness.client.requests import HttpRequest, ResponseCondition
+from weaklink.harness.clients.requests import HttpRequest, ResponseCondition
 
 GRAPHQL = {"query": "mutation { pay }"}
 RPC = {"jsonrpc": "2.0", "method": "pay", "id": 1}

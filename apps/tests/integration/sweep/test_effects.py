@@ -16,7 +16,7 @@ from weaklink.apps.codes import AppGapCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.interfaces.gaps import GapCode
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 

@@ -21,7 +21,7 @@ from weaklink.apps.sweep import request_cases, sweep_cases
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.executors.execution import ExecutorConfig

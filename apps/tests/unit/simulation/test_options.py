@@ -13,7 +13,7 @@ from tests.unit.harness.runner.building.test_driver_options import (
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode
-from weaklink.harness.contracts.driver import select_options
+from weaklink.harness.interfaces.driver import select_options
 
 
 def test_simulator_reads_its_own_options_and_defaults(tmp_path: Path) -> None:

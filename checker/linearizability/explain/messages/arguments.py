@@ -15,8 +15,6 @@ from weaklink.checker.linearizability.explain.messages.phrases import HeadlineCo
 from weaklink.checker.linearizability.monitors import append_only, sets, versioned
 from weaklink.checker.models.base import READ_OPS, UNKNOWN
 from weaklink.checker.models.register import get_version, is_pair
-from weaklink.harness.contracts.checker import name_operations
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import (
     REMOVAL_OPS,
     format_value,
@@ -25,6 +23,8 @@ from weaklink.harness.history.formatting import (
     pluralize,
 )
 from weaklink.harness.history.values import value_key, values_equal
+from weaklink.harness.interfaces.checker import name_operations
+from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_PERIODS = 6  # In the argument that a collection was never empty.
 

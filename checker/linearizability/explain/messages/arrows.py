@@ -15,9 +15,9 @@ from weaklink.checker.linearizability.explain.cycle import (
     SourceIndex,
 )
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.contracts.checker import DependencyEdge, name_operations
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import DependencyEdge, name_operations
 
 MIN_MERGED_STEPS = 3  # A shorter chain of compare-and-sets has an arrow for each.
 

@@ -15,11 +15,11 @@ from weaklink.checker.linearizability.explain.counterexample import (
 from weaklink.checker.linearizability.explain.cycle import SourceIndex
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
-from weaklink.harness.contracts.checker import name_operations
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import name_operations
+from weaklink.harness.interfaces.findings import FindingCode
 
 _ORIGIN_CODES = (
     FindingCode.UNWRITTEN_VALUE,

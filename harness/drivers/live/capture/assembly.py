@@ -18,8 +18,6 @@ import numpy as np
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.state_machine import CompleteOp, NodeStateMachine
-from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
 from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, CaptureManifest
 from weaklink.harness.drivers.live.capture.reader import (
     CapturedEvent,
@@ -43,6 +41,8 @@ from weaklink.harness.drivers.live.capture.writer import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import CompleteOp, NodeStateMachine
+from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids
 from weaklink.harness.store import recorded_steps
 from weaklink.harness.store.recorded_steps import RecordedMessage, RecordedStep, ValueFormatter
 from weaklink.harness.store.recording import MessageOutcome, StateRecord

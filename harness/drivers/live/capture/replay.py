@@ -14,10 +14,10 @@ import msgspec
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.state_machine import Effect, NodeStateMachine, Send
-from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live.capture.reader import CapturedEvent
 from weaklink.harness.drivers.live.capture.writer import DISCARD, RECEIVE, SEND, START, TIMER
+from weaklink.harness.interfaces.state_machine import Effect, NodeStateMachine, Send
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.store.recording_focus import TimeWindow
 
 

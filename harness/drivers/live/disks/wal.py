@@ -32,12 +32,12 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.state_machine import WalRecord
 from weaklink.harness.drivers.live.processes.shared_int_array import (
     map_slots,
     read_slots,
     write_slots,
 )
+from weaklink.harness.interfaces.state_machine import WalRecord
 
 RECORD_HEADER = struct.Struct(">II")
 SYNC_CHUNK_BYTES = 1 << 20  # A large file is synced in chunks of this size.

@@ -21,8 +21,8 @@ import msgspec
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Message
 
 LOOPBACK = "127.0.0.1"
 # A Linux socket option that caps the retransmission backoff, so that a connection recovers soon

@@ -17,8 +17,8 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.links.connections import SocketAddress as Address
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 PortMap = Mapping[int, Address]  # The destination of each loopback port of another node.
 

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
 from weaklink.harness.drivers.live.links.connections import SocketAddress
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric, StateMachineRouting
 from weaklink.harness.drivers.live.platforms import host_files
@@ -30,6 +29,7 @@ from weaklink.harness.drivers.live.platforms.host import (
 )
 from weaklink.harness.drivers.live.processes import control_channel
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
 from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, HealLinks, ShapeLinks
 
 

@@ -28,7 +28,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_HINT
-from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.drivers.live.links import peer_identity
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.links.tcp_info import read_tcp_activity
@@ -39,6 +38,7 @@ from weaklink.harness.drivers.live.links.tcp_relay import (
     TcpRelay,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import NodeAddress, NodeAddresses
 from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, ShapeLinks
 from weaklink.nemesis.runtime.tcp_settings import (
     FIRST_TIMEOUT,

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.replica_lag import MAX_CATCH_UP_TIME
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.state_machine import find_diverged_nodes
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.state_machine import find_diverged_nodes
 
 MAX_CATCH_UP_S = MAX_CATCH_UP_TIME / SECOND
 

@@ -26,10 +26,6 @@ from weaklink.harness.base.fatal_signals import (
 )
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.state_machine import find_diverged_nodes
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.nodes.catch_up import CatchUpTracker
 from weaklink.harness.drivers.live.nodes.file_watcher import FileWatcher
@@ -43,6 +39,10 @@ from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
 from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.interfaces.state_machine import find_diverged_nodes
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import (
     DISK_CORRUPTED,
     DISK_FAILING,

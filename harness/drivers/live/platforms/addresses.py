@@ -10,8 +10,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.harness.drivers.live.links import peer_identity
 from weaklink.harness.drivers.live.links.bypass_watch import BypassWatch
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
@@ -28,6 +26,8 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
     has_tcp_connection,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 

@@ -7,10 +7,6 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.links.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.links.nftables_fabric import (
     NftablesFabric,
@@ -25,6 +21,10 @@ from weaklink.harness.drivers.live.platforms.namespaces.hosts import (
     NamespaceHosts,
     loopback_nat_unavailable_reason,
 )
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.nemesis.actions import CUT, LINK_EFFECTS, LOSS, has_connection_faults
 
 

@@ -14,9 +14,9 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
+from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.nemesis.actions import DropLinks, HealLinks, ShapeLinks
 
 LENGTH_BYTES = 4  # The size of the length prefix of a message.

@@ -14,8 +14,8 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.gaps import Gap, GapCode
 
 T = TypeVar("T")
 

@@ -14,9 +14,15 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.clients.services import MultiServiceSystem
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.platforms import host_files
+from weaklink.harness.drivers.live.platforms.host import CommandResult, Host
+from weaklink.harness.drivers.live.processes.child_env import add_package_paths, wrap_with_packages
+from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import (
     ExternalSystem,
     LaunchSpec,
     NodeAddress,
@@ -24,13 +30,7 @@ from weaklink.harness.contracts.external_system import (
     SupportsBackup,
     SupportsVersion,
 )
-from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.drivers.live.nodes.member import ClusterMember
-from weaklink.harness.drivers.live.platforms import host_files
-from weaklink.harness.drivers.live.platforms.host import CommandResult, Host
-from weaklink.harness.drivers.live.processes.child_env import add_package_paths, wrap_with_packages
-from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import Backup, RestoreBackup, StartCommand
 
 VERSION_TIMEOUT_S = 1.0

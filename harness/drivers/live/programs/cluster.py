@@ -34,14 +34,6 @@ from weaklink.harness.base.fatal_signals import (
     may_be_refusal,
 )
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    SupportsStartHook,
-    fetch_state,
-)
-from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.drivers.live.clocks.faketime import ExternalClocks
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.links.bypass_watch import BypassWatch
@@ -77,6 +69,14 @@ from weaklink.harness.drivers.live.programs.program_upload import upload_program
 from weaklink.harness.drivers.live.programs.startup import StartupSequence
 from weaklink.harness.drivers.live.programs.working_directories import WorkingDirectories
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import (
+    ExternalSystem,
+    SupportsStartHook,
+    fetch_state,
+)
+from weaklink.harness.interfaces.gaps import Gap, GapCode
+from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.nemesis.actions import (
     CLIENTS,
     DISK_CORRUPTED,

@@ -25,7 +25,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import redact
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
+from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
+from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
+from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.external_system import (
     ClusterContext,
     ExternalSystem,
     SupportsFormation,
@@ -35,14 +42,7 @@ from weaklink.harness.contracts.external_system import (
     SupportsStartHook,
     format_client_error,
 )
-from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.drivers.live.nodes.member import ClusterMember
-from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
-from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
-from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
-from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.nemesis.actions import (
     ADD_NODE,
     MAINTENANCE,

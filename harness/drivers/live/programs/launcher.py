@@ -17,8 +17,6 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, LaunchSpec, NodeAddress
 from weaklink.harness.drivers.live.clocks.faketime import ExternalClocks
 from weaklink.harness.drivers.live.disks import io_errors
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
@@ -36,6 +34,8 @@ from weaklink.harness.drivers.live.programs.admin_actions import (
 )
 from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem, LaunchSpec, NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DISK_FAILING, DISK_FULL
 from weaklink.nemesis.runtime.actions import NodeFaults
 

@@ -14,12 +14,12 @@ from weaklink.harness.base.install_hints import (
     pip_install_command,
 )
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import ExternalSystem, HostRequirement
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.platforms import capability_probe
 from weaklink.harness.drivers.live.platforms.host import Host, HostGroup, RemoteHost
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import ExternalSystem, HostRequirement
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.packages.installation import Installation
 
 _SHELLS = ("sh", "bash", "env")

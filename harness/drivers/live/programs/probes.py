@@ -12,17 +12,17 @@ from collections.abc import Awaitable, Callable
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    NodeAddress,
-    check_ready,
-    fetch_role,
-)
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
 from weaklink.harness.drivers.live.platforms.host import SupportsHealthCheck
 from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
+from weaklink.harness.interfaces.external_system import (
+    ExternalSystem,
+    NodeAddress,
+    check_ready,
+    fetch_role,
+)
 from weaklink.nemesis.actions import Role
 from weaklink.nemesis.runtime.actions import RoleTracker
 

@@ -9,7 +9,6 @@ from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsSetupTasks
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import NodeSupervisor
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
@@ -18,6 +17,7 @@ from weaklink.harness.drivers.live.programs.cluster_admin import ClusterAdminist
 from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import ExternalSystem, SupportsSetupTasks
 from weaklink.nemesis.actions import CLIENTS
 
 SETUP_RETRY_DELAY_S = 0.3

@@ -23,8 +23,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.stdio_node import MessageBody, StdioMessage, StdioSystem
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.nodes.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
@@ -35,6 +33,8 @@ from weaklink.harness.drivers.live.platforms.capability_probe import python_path
 from weaklink.harness.drivers.live.platforms.host import ProcessHandle
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.stdio_node import MessageBody, StdioMessage, StdioSystem
 from weaklink.harness.store.message_log import MessageLogWriter
 from weaklink.nemesis.actions import (
     CLIENTS,

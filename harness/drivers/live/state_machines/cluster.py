@@ -15,7 +15,6 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.durations import HOUR, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.drivers.live.capture.manifest import (
     MANIFEST_FILE,
     CaptureManifest,
@@ -35,6 +34,7 @@ from weaklink.harness.drivers.live.platforms.host import ControlPipe, ProcessHan
 from weaklink.harness.drivers.live.processes import control_channel
 from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.nemesis.actions import (
     CLIENTS,
     DISK_FULL,

@@ -20,20 +20,6 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.state_machine import (
-    CancelTimer,
-    CompactWal,
-    Effect,
-    Message,
-    NodeStateMachine,
-    Persist,
-    PersistSnapshot,
-    ReportState,
-    Send,
-    SetTimer,
-    format_log_event,
-)
-from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live.capture.writer import RECEIVE, SEND, START, TIMER, CaptureWriter
 from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import NamedTimers, SkewedNodeClock
@@ -49,6 +35,20 @@ from weaklink.harness.drivers.live.links.connections import (
 )
 from weaklink.harness.drivers.live.processes import child_runtime, control_channel
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import (
+    CancelTimer,
+    CompactWal,
+    Effect,
+    Message,
+    NodeStateMachine,
+    Persist,
+    PersistSnapshot,
+    ReportState,
+    Send,
+    SetTimer,
+    format_log_event,
+)
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.runner.building import components
 from weaklink.nemesis.runtime.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 

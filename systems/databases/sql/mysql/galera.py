@@ -22,7 +22,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.drivers.live.platforms.capability_probe import GALERA_LIBRARY
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClusterContext,
     ExternalCapabilities,
     HostRequirement,
@@ -31,10 +33,8 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     NodeSettings,
 )
-from weaklink.harness.contracts.features import Feature, Task
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.drivers.live.platforms.capability_probe import GALERA_LIBRARY
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.database import format_section, make_settings
 from weaklink.systems.databases.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.guarantees import declare_galera

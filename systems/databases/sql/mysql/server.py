@@ -7,7 +7,8 @@ from contextlib import closing
 from typing import Any
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClientSettings,
     ExternalClient,
     HostRequirement,
@@ -17,9 +18,8 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
 )
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.database import format_section, make_settings
 from weaklink.systems.databases.options import MariaDbOptions
 from weaklink.systems.databases.sql import server as sql

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import ExternalCapabilities
-from weaklink.harness.contracts.guarantees import Guarantee, SafeValues, SettingRange
+from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues, SettingRange
 from weaklink.systems.databases.fault_groups import (
     CLUSTER_FAULTS,
     CRASHES,

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClusterContext,
     ExternalClient,
     HostRequirement,
@@ -26,8 +27,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     ObservationCallback,
 )
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import (
     OBJECTS,

@@ -17,7 +17,8 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_system import (
     ClientSettings,
     ExternalClient,
     HostRequirement,
@@ -28,9 +29,8 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     SimulationSupport,
 )
-from weaklink.harness.contracts.features import Feature
-from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import ServerPackage, format_section, make_settings
 from weaklink.systems.databases.options import PostgresOptions

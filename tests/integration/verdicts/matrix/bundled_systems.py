@@ -17,16 +17,16 @@ from tests.integration.verdicts.matrix.store_server import (
 )
 from weaklink import plugin
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.read_ops import is_read
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.history.op import Op, fail, info
+from weaklink.harness.interfaces.state_machine import (
     ClientStateMachine,
     CompleteOp,
     Effect,
     Message,
     SetTimer,
 )
-from weaklink.harness.contracts.system import NullInvariantChecker, all_node_ids
-from weaklink.harness.history.op import Op, fail, info
+from weaklink.harness.interfaces.system import NullInvariantChecker, all_node_ids
 from weaklink.systems.craq.system import Craq
 from weaklink.systems.raft.kv_store import RaftStore
 from weaklink.systems.zookeeper.system import BundledZooKeeper, ZooKeeperOptions

@@ -10,12 +10,12 @@ from typing import Any
 
 from tests.integration.verdicts.matrix import store_server
 from weaklink import ExternalSystem, LaunchSpec, fail, info, ok
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.external_system import (
     NodeAddress,
     NodeAddresses,
     ObservationCallback,
 )
-from weaklink.harness.history.op import Op
 
 ATTEMPT_TIMEOUT_S = 0.5
 

@@ -18,17 +18,17 @@ from msgspec.structs import replace
 from tests.integration.verdicts.sabotage import stores
 from weaklink import plugin
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.client.served import classify_operation
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.state_machine import (
+from weaklink.harness.clients.served import classify_operation
+from weaklink.harness.history.op import NEMESIS, Op, fail, invoke, ok
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.state_machine import (
     CompleteOp,
     Effect,
     Message,
     NodeStateMachine,
     SetTimer,
 )
-from weaklink.harness.contracts.system import StateMachineSystem
-from weaklink.harness.history.op import NEMESIS, Op, fail, invoke, ok
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.systems.toy import ToyMessage
 from weaklink.systems.zookeeper.client import QUERY_TYPES, ZkOpCoroutine, ZkSessionClient
 from weaklink.systems.zookeeper.data_tree import DataTree

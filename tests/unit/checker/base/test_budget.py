@@ -21,8 +21,8 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cli import main
-from weaklink.harness.contracts.checker import CheckBudget
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.interfaces.checker import CheckBudget
+from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.store.history_loader import load
 

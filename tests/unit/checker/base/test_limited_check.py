@@ -28,7 +28,7 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.checker.base.limited_check import describe_omissions, explain_verdict, reach_verdict
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import (
+from weaklink.harness.interfaces.checker import (
     CheckBudget,
     CheckResult,
     CheckStages,
@@ -37,7 +37,7 @@ from weaklink.harness.contracts.checker import (
     Verdict,
     iter_check_stages,
 )
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.interfaces.findings import FindingCode
 
 UNEXPLAINED = CheckResult(Verdict.INVALID, "stale", omitted=(Detail.COUNTEREXAMPLE,))
 

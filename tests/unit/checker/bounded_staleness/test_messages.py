@@ -8,7 +8,7 @@ from tests.support.builders.histories import build_history, history_from_rows, o
 from weaklink import BoundedStalenessChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 
 def check_staleness(*rows: list[Any], bound: float | None = None, **options: Any) -> CheckResult:

@@ -30,9 +30,9 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.etcd.checker import check_report
 from weaklink.checker.etcd.violation import HEADLINES
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formats.etcd_report import EtcdReport, ReportLocation, open_report
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 SAMPLE_REPORT = ROOT / "docs" / "examples" / "etcd-report"
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"

@@ -27,8 +27,8 @@ from weaklink import (
 )
 from weaklink.checker.base.budget import TimeBudget, UnlimitedBudget
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Verdict
 
 CAS_MISMATCH = {"error": "precondition-failed"}
 

@@ -14,7 +14,7 @@ from tests.support.fakes import reference_objects
 from tests.support.seeds import Seeds
 from weaklink import MODELS, MultiRegisterModel, check
 from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 
 
 class NoMutationRandom(random.Random):

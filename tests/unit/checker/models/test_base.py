@@ -18,9 +18,9 @@ from weaklink.checker.lookup import jepsen_workload_names
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli import main
 from weaklink.harness.cli.definitions import inspecting
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import dump_jsonl
 from weaklink.harness.history.op import fail, invoke, ok as answer
+from weaklink.harness.interfaces.checker import Verdict
 
 DOCS_DIR = ROOT / "docs"
 

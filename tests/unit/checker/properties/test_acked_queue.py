@@ -13,8 +13,8 @@ from tests.support.builders.histories import MS, build_history, keyed_op, pendin
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.properties.acked_queue import AckedQueueChecker
-from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import Call
+from weaklink.harness.interfaces.checker import CheckResult
 
 REDELIVERY_MS = 100
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from tests.support.generators.sums import check_as, simulate_requests
 from tests.support.oracles.sums import is_set_read_fresh
 from tests.support.seeds import Seeds
-from weaklink.harness.contracts.service_check import STAGE_F, RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, WATCH, Op, invoke, ok
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 
 
 def run_set(rng: Random, stale_rate: float) -> History:

@@ -23,9 +23,9 @@ from weaklink.checker.properties.isolation_anomalies import (
 )
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.checker.properties.sets import SetChecker, SetFullChecker
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.findings import Finding
 
 CASE_COUNT = 150
 

@@ -9,10 +9,10 @@ import pytest
 
 from tests.support.seeds import Seeds
 from weaklink.checker.properties.kafka import KafkaChecker
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.findings import Finding
 
 
 class UnlimitedBudget:

@@ -14,9 +14,9 @@ from weaklink.checker.properties.maelstrom import (
     OkFractionChecker,
     WellFormedResponseChecker,
 )
-from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.checker import CheckResult
 
 
 def check_ops(checker: Any, *ops: tuple[Op, Any]) -> CheckResult:

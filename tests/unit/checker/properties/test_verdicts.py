@@ -11,8 +11,8 @@ from weaklink.checker.lookup import jepsen_workload_names
 from weaklink.checker.properties import WORKLOAD_CHECKERS
 from weaklink.checker.selection import build_checker
 from weaklink.harness.cli.commands.check import parse_check_options
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.store.history_loader import load
 
 VALID = "valid"

@@ -13,9 +13,9 @@ from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.limits import LimitChecker
 from weaklink.harness.analysis.outages import Outage, longest_outage
-from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
-from weaklink.harness.contracts.performance import PerformanceLimit
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
+from weaklink.harness.interfaces.performance import PerformanceLimit
 
 
 def run_checker(checker: Checker, history: History) -> CheckResult:

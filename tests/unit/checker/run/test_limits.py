@@ -12,7 +12,7 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.limits import LimitChecker
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.performance import PerformanceLimit, RunPhase
+from weaklink.harness.interfaces.performance import PerformanceLimit, RunPhase
 
 FAULT = [
     *fault_op(3_000, "kill", fault="kill", state="installed", targets=["n1"]),

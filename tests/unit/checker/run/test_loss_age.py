@@ -12,7 +12,7 @@ from tests.support.builders.histories import MS, build_history, fault_op, keyed_
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.lost_writes import LostWritesChecker
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 END = 1000
 # By the operation that starts a fault: the one that ends it, and the evidence of the start.

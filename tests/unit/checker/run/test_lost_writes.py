@@ -9,10 +9,10 @@ from typing import Any
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.lost_writes import LostWritesChecker
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.findings import FindingCode
 
 
 def check_lost_writes(*lines: tuple[Any, ...], duplicates: bool = False) -> CheckResult:

@@ -14,7 +14,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.transactions import allowed_anomalies
 from weaklink.checker.transactions.checker import TransactionChecker
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 # Scripts are phases separated by ";". The transactions of a phase, separated by "|", are
 # concurrent, and "!" marks one that aborts. "^" stands for the elements that the list had before.

@@ -28,8 +28,8 @@ from weaklink.checker.transactions.isolation_levels import (
     SNAPSHOT,
     STRICT_SERIALIZABLE,
 )
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.findings import FindingCode
 
 SCHEDULED_LEVELS = [
     level for level in LEVELS if level.isolation in (SERIALIZABLE, SNAPSHOT, PREFIX)

@@ -30,9 +30,9 @@ from weaklink.checker.transactions.isolation_levels import (
 from weaklink.checker.transactions.micro_ops import parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.checker.transactions.solver import check_all_levels, check_level
-from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 TINY_PROFILE = TxnClientProfile(processes=3, keys=2, max_txn_length=3, loss_probability=0.15)
 

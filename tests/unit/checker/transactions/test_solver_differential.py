@@ -24,8 +24,8 @@ from weaklink.checker.transactions.isolation_levels import (
     parse_level,
 )
 from weaklink.checker.transactions.solver import check_all_levels, check_level
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 SEEDS_NEEDING_SEARCH = (173, 489, 567, 1430, 3479)  # Only a search decides these histories.
 

@@ -14,10 +14,10 @@ from tests.support.fakes.zookeeper_ensemble import NODES, FakeZkEnsemble
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
-from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 ALL_RULES = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
 

@@ -24,7 +24,7 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.order_search import check_by_search
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 
 @pytest.mark.parametrize("tree", [False, True])

@@ -16,9 +16,9 @@ from weaklink.harness.analysis.outages import (
 from weaklink.harness.analysis.phases import split_into_phases
 from weaklink.harness.analysis.time_use import divide_run_clock
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.performance import RunPhase
-from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.performance import RunPhase
+from weaklink.harness.interfaces.service_check import RunStage
 
 
 def make_visit(start: int, number: int, served_until: int = 1000) -> list[Any]:

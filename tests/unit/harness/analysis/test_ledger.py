@@ -10,7 +10,7 @@ from tests.support.seeds import Seeds
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.analysis.outages import find_longest_outage, list_measured_requests
 from weaklink.harness.base.durations import MS
-from weaklink.harness.client.served import Outcome
+from weaklink.harness.clients.served import Outcome
 
 NODES = ("n1", "n2", "n3")
 STEP_MS = 10

@@ -14,8 +14,8 @@ from weaklink.harness.cli.progress import (
     show_count_progress,
     show_run_progress,
 )
-from weaklink.harness.contracts.driver import DriverStatus
 from weaklink.harness.history.op import UNSET, Op
+from weaklink.harness.interfaces.driver import DriverStatus
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import ClusterView
 

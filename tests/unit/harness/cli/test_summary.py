@@ -12,7 +12,7 @@ from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.cli.summary import format_checks, format_run_summary
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.runner.executors import execution
 from weaklink.harness.runner.executors.execution import error_result
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans

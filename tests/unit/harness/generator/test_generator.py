@@ -11,10 +11,10 @@ import pytest
 from tests.support.fakes.generator_runner import get_invocations, respond_randomly, run_generator
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.driver import NODE_LOST
-from weaklink.harness.contracts.service_check import RecoveryRule, ServiceReport
 from weaklink.harness.generator.transforms import RetryAttempt, RetryGenerator
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, fail, info, invoke, observation, ok
+from weaklink.harness.interfaces.driver import NODE_LOST
+from weaklink.harness.interfaces.service_check import RecoveryRule, ServiceReport
 from weaklink.workloads.watcher import WorkloadWatcher
 
 READ = invoke("read")

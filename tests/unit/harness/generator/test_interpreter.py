@@ -6,9 +6,14 @@ import pytest
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.driver import InjectCommand, InvokeCommand, StopCommand, WakeCommand
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, fail, info, invoke, ok
+from weaklink.harness.interfaces.driver import (
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
+    WakeCommand,
+)
 
 READ = invoke("read")
 WRITE = invoke("write", 5)

@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.driver import InvokeCommand
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.work_limits import until_outage
 from weaklink.harness.history.op import FAIL, OK, invoke
+from weaklink.harness.interfaces.driver import InvokeCommand
 
 
 def count_attempted_reads(timeout: int, served: Collection[int]) -> int:

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tests.support.paths import bundled_system_plans
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.service_time import ServiceTimes
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.parser import PlanDraft, read_plan
 from weaklink.harness.plan.schema import (

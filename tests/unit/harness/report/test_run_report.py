@@ -23,9 +23,9 @@ from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import report
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
+from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.reported_run import ReportedRun

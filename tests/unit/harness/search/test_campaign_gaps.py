@@ -11,9 +11,9 @@ from weaklink.checker.run.stats import StatsChecker
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,

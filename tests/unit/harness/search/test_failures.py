@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures

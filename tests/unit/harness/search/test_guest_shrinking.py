@@ -14,7 +14,7 @@ from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.shrink import _GuestTrialRunner

@@ -17,10 +17,10 @@ from bench.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

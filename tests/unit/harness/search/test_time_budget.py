@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.time_use import TimeUse
-from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.search.time_budget import CampaignBudget
 from weaklink.harness.store.run_result import RunResult
 

@@ -14,10 +14,10 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.base.safe_paths import sanitize_file_name
-from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.history import op
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.store.run_directory import (

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.store.signature import FailureSignature, normalize_message
 
 

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.bandwidth import BandwidthOptions
-from weaklink.harness.contracts.performance import NodeActivity
+from weaklink.harness.interfaces.bandwidth import BandwidthOptions
+from weaklink.harness.interfaces.performance import NodeActivity
 from weaklink.nemesis.runtime.bandwidth import BandwidthScheduler
 
 NODES = ("n1", "n2", "n3", "n4")

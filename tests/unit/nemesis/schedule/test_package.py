@@ -18,9 +18,9 @@ from tests.support.fakes.nemesis_cluster import (
 from tests.support.options import option_errors
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.driver import InjectCommand, WakeCommand
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op, invoke, observation
+from weaklink.harness.interfaces.driver import InjectCommand, WakeCommand
 from weaklink.nemesis.actions import HealLinks, KillNode, Role, StartNode
 from weaklink.nemesis.catalog import find_fault_kind, get_fault_type
 from weaklink.nemesis.faults import REGISTRY

@@ -12,8 +12,8 @@ from tests.support.seeds import Seeds
 from tests.unit.systems.craq.test_manager import ALL_NODES, ManagerFixture, steady_manager
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.state_machine import CompleteOp, ReportState, Send
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.state_machine import CompleteOp, ReportState, Send
 from weaklink.systems.craq.administration import AdminDecision, decide_admin_request
 from weaklink.systems.craq.cluster_config import ClusterLayout, CraqTimeouts, initial_layout
 from weaklink.systems.craq.manager import ChainManager

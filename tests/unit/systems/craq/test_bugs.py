@@ -9,8 +9,8 @@ from tests.support.builders.craq_chains import ManualChain, make_chain_entry
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.workload import CORRECT
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.workload import CORRECT
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan

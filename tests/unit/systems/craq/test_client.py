@@ -11,8 +11,8 @@ from tests.support.builders.craq_chains import single_chain_layout
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.state_machine import CompleteOp, Send
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.state_machine import CompleteOp, Send
 from weaklink.systems.craq.cluster_config import ChainConfig
 from weaklink.systems.craq.message import NotReady, Redirect, Reply, Request
 from weaklink.systems.craq.system import Craq, CraqOptions

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.builders.craq_chains import single_chain_layout
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.state_machine import Persist, Send
+from weaklink.harness.interfaces.state_machine import Persist, Send
 from weaklink.systems.craq.cluster_config import NO_DISK, ChainConfig, CraqTimeouts, initial_layout
 from weaklink.systems.craq.manager import STARTUP_GRACE_PERIOD, TICK_INTERVAL, ChainManager
 from weaklink.systems.craq.message import DiskProbe, DiskProbeReply, LeaseGrant, LeaseRequest

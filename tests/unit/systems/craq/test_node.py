@@ -14,7 +14,7 @@ from tests.support.builders.craq_chains import (
     single_chain_layout,
 )
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Persist, Send
+from weaklink.harness.interfaces.state_machine import Persist, Send
 from weaklink.systems.craq.cluster_config import ChainConfig
 from weaklink.systems.craq.message import (
     Ack,

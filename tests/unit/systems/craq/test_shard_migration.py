@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.support.builders.craq_chains import ManualChain
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Send
+from weaklink.harness.interfaces.state_machine import Send
 from weaklink.systems.craq.cluster_config import NUM_SLOTS, initial_layout, key_to_slot
 from weaklink.systems.craq.message import (
     ChainEntry,

@@ -20,7 +20,7 @@ from tests.support.builders.tampered_traces import (
     sync_last,
 )
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.state_machine import Persist, Send
+from weaklink.harness.interfaces.state_machine import Persist, Send
 from weaklink.systems.craq.cluster_config import ClusterLayout
 from weaklink.systems.craq.message import (
     Ack,

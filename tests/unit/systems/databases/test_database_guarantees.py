@@ -14,7 +14,7 @@ from tests.support.database_guarantees import (
     list_values,
     make_guarantee_plan,
 )
-from weaklink.harness.contracts.guarantees import Guarantee
+from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.building.plan_builder import is_runnable
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

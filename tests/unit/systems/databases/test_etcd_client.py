@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.etcd.client import EtcdClient
 from weaklink.systems.databases.etcd.server import EtcdSystem
 from weaklink.systems.databases.options import EtcdOptions

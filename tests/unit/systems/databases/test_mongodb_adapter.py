@@ -11,11 +11,11 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.components import build_system
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -14,8 +14,8 @@ import pytest
 import uvloop
 from msgspec import json
 
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.nats.api import connect
 from weaklink.systems.databases.nats.client import (
     EXPECTED_SEQUENCE,

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock, Mock, PropertyMock
 import pytest
 
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq import client as rabbitmq_client
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQClient, pad_body

@@ -9,8 +9,8 @@ import pytest
 from msgspec import UNSET
 
 from tests.support.options import build_workload
-from weaklink.harness.contracts.state_machine import CompleteOp, Send
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.state_machine import CompleteOp, Send
 from weaklink.systems.maelstrom.system import MaelstromOptions, MaelstromSystem
 from weaklink.workloads import MAELSTROM_PREFIX, REGISTRY
 

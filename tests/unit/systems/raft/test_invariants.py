@@ -25,7 +25,7 @@ from tests.support.builders.tampered_traces import (
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Persist, Send
+from weaklink.harness.interfaces.state_machine import Persist, Send
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.invariants.kv_store import KvClusterRecord, KvInvariants

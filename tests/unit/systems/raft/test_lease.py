@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Send
+from weaklink.harness.interfaces.state_machine import Send
 from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.kv_store import RaftOptions, RaftStore
 from weaklink.systems.raft.message import (

@@ -10,7 +10,7 @@ import pytest
 from tests.support.builders.raft_network import RaftTestCluster
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.liveness import ClusterHealth
+from weaklink.harness.interfaces.liveness import ClusterHealth
 from weaklink.systems.raft.kv_message import KvWrite
 from weaklink.systems.raft.kv_state_machine import Put
 

@@ -12,10 +12,10 @@ from tests.support.random_faults import DEFAULT_FAULT_KINDS, register_op_factory
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, check
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.state_machine import ReportState
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.state_machine import ReportState
+from weaklink.harness.interfaces.system import System
 from weaklink.systems.raft.kv_state_machine import KvGet, KvResult
 from weaklink.systems.raft.message import Enroll
 from weaklink.systems.raft.timing import ELECTION_TIMER

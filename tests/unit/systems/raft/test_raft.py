@@ -11,7 +11,13 @@ import pytest
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Persist, ReportState, Send, SetTimer, WalRecord
+from weaklink.harness.interfaces.state_machine import (
+    Persist,
+    ReportState,
+    Send,
+    SetTimer,
+    WalRecord,
+)
 from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.message import (
     AppendAccepted,

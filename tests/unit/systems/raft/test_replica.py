@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Persist, Send, WalRecord
+from weaklink.harness.interfaces.state_machine import Persist, Send, WalRecord
 from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.kv_message import KvRead, KvReply, KvWrite
 from weaklink.systems.raft.kv_state_machine import (

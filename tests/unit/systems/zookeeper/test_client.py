@@ -10,8 +10,8 @@ from msgspec import UNSET
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
-from weaklink.harness.contracts.state_machine import CompleteOp, RecordObservation, Send, SetTimer
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.state_machine import CompleteOp, RecordObservation, Send, SetTimer
 from weaklink.systems.zookeeper.client import DEADLINE_TIMER, ZkSessionClient
 from weaklink.systems.zookeeper.message import (
     ZK_ERROR_CODES,

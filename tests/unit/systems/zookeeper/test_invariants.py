@@ -18,7 +18,7 @@ from tests.support.builders.tampered_traces import (
     find_violation,
 )
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.state_machine import Send
+from weaklink.harness.interfaces.state_machine import Send
 from weaklink.systems.raft.invariants.cluster import CommittedEntry
 from weaklink.systems.raft.message import CommitNotice, RaftEntry, ReadIndexReply
 from weaklink.systems.zookeeper.invariants.model import ZooKeeperModel

@@ -18,11 +18,11 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.system import System
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, WATCH, Op, invoke
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.system import System
 from weaklink.harness.runner.building.components import build_system
 from weaklink.nemesis.actions import Action, ClusterView, DropLinks
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Send
+from weaklink.harness.interfaces.state_machine import Send
 from weaklink.systems.raft.identity import FOUNDER
 from weaklink.systems.raft.message import (
     AppendEntries,

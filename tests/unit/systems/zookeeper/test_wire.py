@@ -20,7 +20,7 @@ from tests.support.zookeeper_wire import (
     encode_request,
 )
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.state_machine import Send
+from weaklink.harness.interfaces.state_machine import Send
 from weaklink.systems.raft.timing import ELECTION_TIMER
 from weaklink.systems.zookeeper.message import SessionRequest, StreamItem
 from weaklink.systems.zookeeper.system import BundledZooKeeper

@@ -15,9 +15,9 @@ from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, INVOKE, OK, Op, invoke
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.barrier import (
     SESSION_ENDED_ERROR,
     BarrierParticipant,

@@ -16,10 +16,10 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.recipes.herd_effect import max_request_count
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.state_machine import ClientStateMachine
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.config_update import config
 from weaklink.workloads.zookeeper_recipes.counter import counter, counter_herd
 from weaklink.workloads.zookeeper_recipes.queue import queue

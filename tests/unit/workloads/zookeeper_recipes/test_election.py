@@ -14,8 +14,8 @@ from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.critical_section import LockHolderSettings
 from weaklink.workloads.zookeeper_recipes.election import (
     NOT_LEADER_MESSAGE,

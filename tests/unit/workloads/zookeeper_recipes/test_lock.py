@@ -14,11 +14,11 @@ from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.state_machine import CompleteOp
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op, fail, invoke, observation
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.state_machine import CompleteOp
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     LockHolderClient,
     LockHolderSettings,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.systems.services.test_multi_service import (
+from tests.unit.systems.programs.test_multi_service import (
     API_SERVICE,
     SHOP_SERVICES,
     plan_issues,
@@ -19,7 +19,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.runner.building.build import assemble_test, load_built_plan, load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.systems.services.system import ServicesSystem
+from weaklink.systems.programs.system import ServicesSystem
 
 ORDER = {"post": "/orders", "json": {"id": "{unique}"}}
 ORDERS = {"operations": {"order": ORDER}}

@@ -10,7 +10,7 @@ from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.unit.checker.run.test_faults_applied import partition_events
 from tests.unit.checker.run.test_thresholds import failed_op, run_checker
 from tests.unit.nemesis.recorded.test_intervals import nemesis_op
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import build_recheck_checkers

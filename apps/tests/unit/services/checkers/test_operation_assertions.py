@@ -15,7 +15,7 @@ from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 EXPIRED = {"session_expired": True}
 HANDLED = {"is_error_handled": True}

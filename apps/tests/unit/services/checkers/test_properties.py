@@ -17,9 +17,9 @@ from weaklink.apps.services.properties.syntax import QueryProperty, parse_proper
 from weaklink.checker.base.budget import default_budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
-from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok
+from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.report.plots.anomaly import compute_time_window
 from weaklink.harness.store.run_result import compare_with_expected
 

@@ -20,8 +20,8 @@ from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.systems.services.service_options import ServicesOptions
-from weaklink.systems.services.system import ServicesSystem
+from weaklink.systems.programs.service_options import ServicesOptions
+from weaklink.systems.programs.system import ServicesSystem
 
 FORM = {"content-type": "application/x-www-form-urlencoded"}
 

@@ -8,8 +8,8 @@ import pytest
 
 from weaklink.apps.services.workload.assembly import ApplicationWorkload, select_client_service
 from weaklink.harness.base.options import OptionErrors, convert_options
-from weaklink.systems.services.service_options import ServicesOptions
-from weaklink.systems.services.system import ServicesSystem
+from weaklink.systems.programs.service_options import ServicesOptions
+from weaklink.systems.programs.system import ServicesSystem
 
 SERVICES = {
     "db": "postgres",

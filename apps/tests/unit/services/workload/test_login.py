@@ -22,14 +22,14 @@ from weaklink.apps.services.workload.sampler import OperationSampler
 from weaklink.apps.services.workload.service_request import RequestSender
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.http_transport import NodeHttpConnection
-from weaklink.harness.client.outcome import DefiniteFailureError
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.services import RequestTarget
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.http_transport import NodeHttpConnection
+from weaklink.harness.clients.outcome import DefiniteFailureError
+from weaklink.harness.clients.requests import ServiceRequest
+from weaklink.harness.clients.services import RequestTarget
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.services.commands import capture_command
+from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.systems.programs.commands import capture_command
 
 TARGET = RequestTarget(NodeAddress("n1", "127.0.0.1", {"client": 1}), "", capture_command)
 LOGIN = {"post": "/login", "capture": {"key": "key"}}

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.client.envelope import find_error_condition
-from weaklink.harness.client.requests import HttpRequest
-from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.clients.envelope import find_error_condition
+from weaklink.harness.clients.requests import HttpRequest
+from weaklink.harness.clients.response import ServiceResponse
 
 
 @pytest.mark.parametrize(

@@ -26,14 +26,14 @@ from weaklink.apps.services.workload.service_request import RequestSender
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import convert_options, raise_errors
-from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.client.services import RequestTarget
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.requests import ServiceRequest
+from weaklink.harness.clients.services import RequestTarget
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.sql.client import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.systems.databases.sql.session import SqlColumn, SqlStatementError
-from weaklink.systems.services.commands import capture_command
-from weaklink.systems.services.request_validation import check_request
+from weaklink.systems.programs.commands import capture_command
+from weaklink.systems.programs.request_validation import check_request
 
 Responses = bytes | Mapping[str, bytes]  # One response, or one for each HTTP path.
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 
-from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.clocks.faketime import add_reuseport_preload
 from weaklink.harness.drivers.live.links import peer_identity
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
@@ -17,6 +15,8 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
     find_free_ports,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 
 class LocalNetwork(ExternalNetwork):

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.drivers.live.links import loopback_nat
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.links.port_forward import HostServiceForwarder
@@ -22,6 +21,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
     read_listening_ports,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.nemesis.actions import CLIENTS
 
 

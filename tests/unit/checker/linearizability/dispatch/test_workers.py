@@ -21,7 +21,7 @@ from weaklink.checker.linearizability.dispatch.workers import CheckWorkerPool, d
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MEMORY_LIMIT_BYTES = 1 << 30
 

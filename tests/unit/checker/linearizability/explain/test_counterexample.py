@@ -12,9 +12,9 @@ from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
 from weaklink.checker.linearizability.explain.messages.stories import CYCLE_NOTE
-from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
+from weaklink.harness.interfaces.checker import Anomaly, Verdict
 
 
 def find_anomalies(name: str, histories: Iterable[History]) -> Iterator[tuple[History, Anomaly]]:

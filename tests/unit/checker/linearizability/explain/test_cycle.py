@@ -26,8 +26,8 @@ from weaklink.checker.linearizability.explain.cycle import SourceIndex, find_cyc
 from weaklink.checker.linearizability.initial_state import initial_value_hints
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.checker.properties.sets import SetChecker, SetFullChecker
-from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 REGISTER = SPECIFICATIONS["register"]

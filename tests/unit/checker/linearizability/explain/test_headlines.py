@@ -13,7 +13,7 @@ from weaklink.checker.lookup import resolve_model
 from weaklink.checker.properties import WORKLOAD_CHECKERS
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected, format_headline
 
 

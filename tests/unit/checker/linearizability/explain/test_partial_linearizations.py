@@ -21,8 +21,8 @@ from weaklink.checker.linearizability.explain import explain
 from weaklink.checker.linearizability.explain.counterexample import make_observer_predicate
 from weaklink.checker.linearizability.explain.story import StoryFinder
 from weaklink.checker.models.base import Model
-from weaklink.harness.contracts.checker import PartialLinearization, Verdict
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import PartialLinearization, Verdict
 from weaklink.harness.store.history_loader import load
 
 

@@ -31,10 +31,10 @@ from weaklink.checker.linearizability.explain.required_responses import Response
 from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.checker.properties.counter import CounterBoundsChecker
 from weaklink.checker.properties.queues import UnorderedQueueChecker
-from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
+from weaklink.harness.interfaces.checker import Anomaly, Verdict
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.ascii_timeline import _to_ascii, format_timeline

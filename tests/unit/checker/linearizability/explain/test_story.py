@@ -20,7 +20,7 @@ from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.explain import from_cycle, story
 from weaklink.checker.linearizability.explain.messages.stories import PROOF_ONLY_NOTE
-from weaklink.harness.contracts.checker import Anomaly
+from weaklink.harness.interfaces.checker import Anomaly
 
 
 @pytest.fixture(autouse=True)

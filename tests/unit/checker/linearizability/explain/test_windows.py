@@ -21,9 +21,9 @@ from weaklink.checker.linearizability.explain.relaxed_search import RelaxedSearc
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.windows import WindowedFinder
 from weaklink.checker.models.base import UNKNOWN
-from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import Anomaly
 
 MODEL = MODELS["cas-register"]()
 

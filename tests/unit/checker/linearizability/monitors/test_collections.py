@@ -29,7 +29,7 @@ from weaklink.checker.linearizability.search.lazy_insert import (
     LazyInsertScan,
     lazy_insert_search,
 )
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 
 MONITORS: dict[str, CollectionMonitor] = {
     "fifo-queue": registry.MONITORS["queue monitor"],

@@ -18,7 +18,7 @@ from weaklink import check
 from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
 from weaklink.checker.linearizability.monitors import registry, sets
 from weaklink.checker.linearizability.search.common import run_to_completion
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 
 GROW_ONLY_OPS = ("add", "add", "read", "contains")
 FULL_READ_OPS = ("add", "read", "read")

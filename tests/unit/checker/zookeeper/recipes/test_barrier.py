@@ -15,7 +15,7 @@ from weaklink.checker.zookeeper.recipes.barrier import (
     BarrierProgressChecker,
     DoubleBarrierChecker,
 )
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 

@@ -18,7 +18,7 @@ from weaklink.checker.zookeeper.recipes.configuration import (
     UNWRITTEN_CONFIG,
     ConfigRecipeChecker,
 )
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 KEY = {"key": 1}

@@ -16,7 +16,7 @@ from weaklink.checker.zookeeper.recipes.counter import (
     CounterRecipeChecker,
 )
 from weaklink.checker.zookeeper.recipes.herd_effect import CounterRetryChecker
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 

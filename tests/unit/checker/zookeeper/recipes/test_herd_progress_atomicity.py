@@ -8,7 +8,7 @@ from tests.support.builders.histories import build_history, fault_op, history_fr
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.recipes.herd_effect import HerdEffectChecker
 from weaklink.checker.zookeeper.recipes.lock import LockAtomicityChecker, LockProgressChecker
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 SECOND_MS = 1000
 

@@ -14,7 +14,7 @@ from weaklink.checker.zookeeper.recipes.leader_election import (
     LeaderElectionChecker,
 )
 from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, TOKEN_NOT_INCREASING
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 

@@ -35,8 +35,8 @@ from weaklink.checker.zookeeper.recipes.lock import (
     LockRecipeChecker,
 )
 from weaklink.checker.zookeeper.recipes.queue import QueueRecipeChecker
-from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 

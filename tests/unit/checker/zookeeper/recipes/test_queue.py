@@ -22,7 +22,7 @@ from weaklink.checker.zookeeper.recipes.queue import (
     UNEXPECTED_ITEM,
     QueueRecipeChecker,
 )
-from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 KEY = {"key": 1}

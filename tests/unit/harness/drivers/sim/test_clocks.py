@@ -7,9 +7,9 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.state_machine import SetTimer
 from weaklink.harness.drivers.sim.cluster import SimClient, SimClock, SimNetwork
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.interfaces.state_machine import SetTimer
 
 
 def test_default_clock_matches_true_time() -> None:

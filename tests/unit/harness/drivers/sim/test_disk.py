@@ -9,8 +9,8 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.contracts.state_machine import CompactWal, Persist, PersistSnapshot
 from weaklink.harness.drivers.sim.cluster import DiskWrite, SimDisk
+from weaklink.harness.interfaces.state_machine import CompactWal, Persist, PersistSnapshot
 
 DISK_EFFECTS = st.lists(
     st.one_of([st.builds(kind, st.integers()) for kind in (Persist, PersistSnapshot, CompactWal)])

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from tests.support.seeds import Seeds
-from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions

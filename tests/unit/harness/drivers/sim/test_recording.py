@@ -14,11 +14,11 @@ from tests.support.recording_oracle import SimulatorTruth, find_recording_errors
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.state_machine import Persist, ReportState, Send
 from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.interfaces.state_machine import Persist, ReportState, Send
 from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import run, saving

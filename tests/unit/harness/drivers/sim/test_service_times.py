@@ -7,9 +7,9 @@ from typing import Any
 
 from tests.support.conformance.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import INFO
+from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.nemesis.actions import KillNode, PauseNode, ResumeNode, StartNode
 
 FIXED_LATENCY = {"latency": "1ms", "jitter": 0, "fsync": 0}

@@ -17,7 +17,7 @@ from weaklink.harness.analysis.performance import (
 )
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.performance import RunPhase
+from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.plan.matrix_options import MatrixDisplay, MatrixFigure
 from weaklink.harness.report.matrix.files import format_matrix_csv
 from weaklink.harness.report.matrix.table import MatrixTable

@@ -17,10 +17,10 @@ from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import CLIENT_DIED, INFO, NEMESIS, WATCH, Op
+from weaklink.harness.interfaces.checker import CheckResult, LogExcerpt, Verdict
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.report.page import page_data
 from weaklink.harness.report.page.anomaly_view import choose_linearization_points
 from weaklink.harness.report.page.node_periods import find_node_periods

@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
-from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op, observation
+from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.page.run_page import _list_run_facts

@@ -17,11 +17,11 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import CheckResult, DependencyEdge, LogExcerpt, Verdict
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
+from weaklink.harness.interfaces.checker import CheckResult, DependencyEdge, LogExcerpt, Verdict
+from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.reported_run import ReportedRun

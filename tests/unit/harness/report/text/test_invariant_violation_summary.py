@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.report.text.verdicts import (
     build_verdict_rows as rows,
     format_heading,

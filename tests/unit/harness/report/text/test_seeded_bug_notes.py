@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
 from weaklink.harness.runner.plans.plan_info import describe_system

@@ -20,11 +20,11 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.cli.commands.run import run_plans
-from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.service_time import ServiceTimes
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.service_time import ServiceTimes
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building import build, components, plan_builder
 from weaklink.harness.runner.building.plan_builder import find_plan_errors

@@ -9,8 +9,8 @@ import pytest
 from tests.support.builders.episodes import episode_rows, fault_rows
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 
 WRITE = ok_op(150, 151, 0, "write", 1)

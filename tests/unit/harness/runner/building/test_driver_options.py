@@ -9,9 +9,9 @@ import pytest
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode
-from weaklink.harness.contracts.driver import select_options
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.sim.options import SimOptions
+from weaklink.harness.interfaces.driver import select_options
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 

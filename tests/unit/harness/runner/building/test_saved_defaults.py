@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.system import plugin
+from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.systems.raft.kv_store import RaftOptions, RaftStore

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tests.support.options import plan_errors
 from weaklink import systems, workloads
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.workload import CORRECT, SeededVariant
+from weaklink.harness.interfaces.driver import SystemSpec
+from weaklink.harness.interfaces.workload import CORRECT, SeededVariant
 from weaklink.harness.runner.building import components
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan

@@ -11,8 +11,8 @@ from tests.support.builders.histories import build_history, keyed_op
 from tests.support.fakes.generator_runner import get_invocations, run_generator
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.runner.building.build import load_built_plan
 
 REQUESTS = {

@@ -12,9 +12,9 @@ from weaklink import systems
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.op import INVOKE, fail
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.building.plan_builder import PlanBuilder
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

@@ -6,8 +6,8 @@ from itertools import product
 
 import pytest
 
-from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.checking.accepted_failures import (
     list_new_signatures,

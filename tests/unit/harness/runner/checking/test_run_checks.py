@@ -7,7 +7,7 @@ import pytest
 from tests.support.builders.histories import build_history, fault_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
-from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.runner.checking.run_checks import checkers_for_partial_run
 
 

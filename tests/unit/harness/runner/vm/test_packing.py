@@ -21,7 +21,6 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.cli.commands.pack import format_bundle
 from weaklink.harness.cli.summary import format_run_summary
-from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.drivers.vm.inputs import HostFiles
 from weaklink.harness.drivers.vm.machine import GuestJob
 from weaklink.harness.drivers.vm.recording import (
@@ -31,6 +30,7 @@ from weaklink.harness.drivers.vm.recording import (
     load_recording,
     save_recording,
 )
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.runner.vm import bundle as bundle_module
 from weaklink.harness.runner.vm.bundle import Bundle

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.checker import Verdict
+from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.runner.vm.guest_stop import compare_until
 from weaklink.harness.runner.vm.stop_point import StopPoint, choose_stop_point
 from weaklink.harness.store.run_result import CheckOutcome

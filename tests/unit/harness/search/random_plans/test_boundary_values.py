@@ -11,8 +11,8 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
-from weaklink.harness.contracts.system import plugin
+from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.building.build import load_built_plan, load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

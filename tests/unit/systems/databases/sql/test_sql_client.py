@@ -11,8 +11,8 @@ import pytest
 from tests.support.builders.programs import make_program, option_errors
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionCode, convert_options
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.sql.client import (
     DRIVERS_BY_SCHEME,
     POSTGRES_DRIVER,

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.runner.building.components import create_workload
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan

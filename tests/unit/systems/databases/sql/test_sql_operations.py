@@ -14,9 +14,9 @@ from tests.support.builders.programs import make_program, option_errors
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.options import PostgresOptions
 from weaklink.systems.databases.sql.client import (
     DRIVERS_BY_SCHEME,

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.client.declarations import OutcomeDeclarations
-from weaklink.harness.client.served import Outcome, classify_outcome, is_outage_error
-from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.clients.declarations import OutcomeDeclarations
+from weaklink.harness.clients.served import Outcome, classify_outcome, is_outage_error
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.options import MariaDbOptions, PostgresOptions
 from weaklink.systems.databases.sql.client import PlanStatements
 from weaklink.systems.databases.sql.mysql import client as mysql, galera

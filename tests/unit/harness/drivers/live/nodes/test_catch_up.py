@@ -6,10 +6,10 @@ import pytest
 
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.convergence import ConvergenceChecker
-from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.drivers.live.nodes.catch_up import CatchUpTracker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.interfaces.state_machine import make_node_state
 
 WRITES = 100
 

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.nemesis.actions import CLIENTS
 
 

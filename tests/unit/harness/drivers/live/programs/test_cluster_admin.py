@@ -10,13 +10,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from weaklink.harness.contracts.external_system import (
+from weaklink.harness.drivers.live.programs import cluster_admin
+from weaklink.harness.history.op import invoke
+from weaklink.harness.interfaces.external_system import (
     ClusterContext,
     ExternalCapabilities,
     ExternalSystem,
 )
-from weaklink.harness.drivers.live.programs import cluster_admin
-from weaklink.harness.history.op import invoke
 from weaklink.nemesis.actions import MAINTENANCE, REMOVE_NODE, ClusterView
 from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import make_program
-from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.programs.program_upload import UploadSelection
-from weaklink.systems.services.program import ProgramSystem
+from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.systems.programs.program import ProgramSystem
 
 FILES = (
     "app.py my.conf secret shop/api.py shop/.env shop/.git/config "

@@ -1,0 +1,230 @@
+"""The options of the system `program`. docs/reference/programs.md describes them."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Literal
+
+from msgspec import Meta, field
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.options import (
+    EnvironmentValue,
+    OneOrMany,
+    OptionCode,
+    OptionError,
+    Options,
+    OsString,
+    Period,
+    ScalarType,
+    VariableName,
+)
+from weaklink.harness.clients.request_rendering import PLACEHOLDER_PATTERN
+from weaklink.harness.clients.requests import CommandArgv
+from weaklink.harness.packages.spec import PackageText
+from weaklink.systems.programs.client_config import ClientOptions
+from weaklink.systems.programs.cluster_steps import ClusterSteps, ProgramMembership
+
+CLIENT_PORT = "client"  # The name of the port that clients connect to.
+_SIGNALS = sorted(signal.Signals.__members__)
+
+
+def _parse_signal(name: str) -> str:
+    """Return a signal's name unchanged, or raise ValueError if the name is unknown."""
+    if name not in _SIGNALS:
+        raise ValueError(f"unknown signal {name!r}: {suggest_spelling(name, _SIGNALS)}")
+    return name
+
+
+def _parse_ports(names: list[str]) -> list[str]:
+    """Check that a program's port names are distinct and include "client", and return them."""
+    if not all(isinstance(name, str) for name in names):
+        raise ValueError("expected a list of names, such as [client, peer]")
+    if len(set(names)) < len(names) or CLIENT_PORT not in names:
+        raise ValueError(f"expected distinct names, including {CLIENT_PORT!r}")
+    return names
+
+
+SignalName = Annotated[
+    str, ScalarType("a signal such as SIGTERM", {"type": "string", "enum": _SIGNALS}, _parse_signal)
+]
+_PORTS_SCHEMA = {
+    "type": "array",
+    "items": {"type": "string"},
+    "uniqueItems": True,
+    "contains": {"const": CLIENT_PORT},
+}
+PortNames = Annotated[list[str], ScalarType("a list of port names", _PORTS_SCHEMA, _parse_ports)]
+NodeFilePath = Annotated[
+    str,
+    Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$))[^\x00]+$", title="a relative path without `..`"),
+]
+PlaceholderName = Annotated[
+    str, Meta(pattern=r"^[A-Za-z_]\w*$", title="a name of letters, digits and underscores")
+]
+HostAndPort = Annotated[
+    str, Meta(pattern=r"^[^:\s]+:\d{1,5}$", title="an address such as 127.0.0.1:5432")
+]
+
+
+class HealthcheckOptions(Options):
+    """When a node is ready. By default, that is when it accepts connections or SQL logins.
+
+    Attributes:
+        get: A path that must return a status below 300.
+        log: Text that must appear in the node's log.
+        command: A command that must exit with status 0. It runs on the controller's machine,
+            with the node's environment.
+    """
+
+    get: str = ""
+    log: str = ""
+    command: CommandArgv = field(default_factory=list)
+
+
+class RoleOptions(Options):
+    """How to query a node for its role, so that faults can target the `leader`.
+
+    Attributes:
+        get: The path of an HTTP endpoint that returns JSON.
+        command: Instead of `get`, a command that prints JSON or text. It runs on the controller's
+            machine, with the node's environment.
+        name: The path to the role in the response. By default, the role is the whole response.
+        epoch: The path to the node's term in the response. A term must not have two leaders.
+        names: Maps the program's role names to Weaklink's: `{primary: leader}`. If nodes report who
+            the leader is, use `{"{node}": leader}`; all other nodes are then followers.
+    """
+
+    get: str = ""
+    command: CommandArgv = field(default_factory=list)
+    name: str = ""
+    epoch: str = ""
+    names: Mapping[str, str] = {}
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one of `get` and `command` is set."""
+        if bool(self.get) == bool(self.command):
+            code = OptionCode.CONFLICT if self.get else OptionCode.MISSING_KEY
+            yield OptionError((), "expected either `get` or `command`", code)
+
+    @property
+    def reports_leader(self) -> bool:
+        """Whether nodes say who leads, so that one that names another node is a follower."""
+        return any(map(PLACEHOLDER_PATTERN.search, self.names))
+
+    @property
+    def roles(self) -> frozenset[str]:
+        """The roles that faults can target."""
+        implied = ["follower"] if self.reports_leader else []
+        return frozenset([*self.names.values(), *implied])
+
+
+class DumpOptions(Options):
+    """How to read a node's entire state, which must be equal on all nodes at the end.
+
+    Attributes:
+        get: The path of an HTTP endpoint that returns the state in any form.
+    """
+
+    get: str
+
+
+class ProgramOptions(Options):
+    """Any program, started by a command. Strings may contain placeholders such as `{client}`.
+
+    Attributes:
+        command: The program and its arguments. No shell interprets them.
+        client: How clients perform operations.
+        packages: What to install for the program's commands, such as `etcd=3.4.3` from conda-forge
+            or `pypi:flask=3.1`.
+        ports: The names of the ports that a node needs. Clients connect to `client`.
+        cwd: The directory in which the program runs. Its changes there are private to the run.
+        files: Files to write to the working directory before each start, as `name: contents`.
+        environment: Environment variables for the node. They override those of `env_file`.
+        env_file: Files with environment variables, in the format of `.env` files.
+        allow_external: The variables from env files that may point at a server or a database file
+            outside the run.
+        init: A command, or a list of commands, to run once before each node's first start.
+        per_node: Your own placeholders, with a value for each node or a `default`, as in
+            `{priority: {default: 1, n1: 5}}`.
+        peer_format: How a node is written in `{peers}`, `{members}` and `{n1}`.
+        peer_separator: The text between the nodes in `{peers}` and `{members}`.
+        bootstrap_node: The node that starts first. The others start once it is ready.
+        bootstrap_command: The command of the bootstrap node (by default n1), if it differs.
+        form: The requests or commands that initialize the cluster. They run once, when the
+            bootstrap node, or else every node, accepts connections.
+        join: The requests or commands that add a node to the cluster. They run for every node
+            except the bootstrap node (by default n1), when it accepts connections.
+        on_each_start: The requests or commands that a node needs after every start.
+        post_start: The requests or commands that run once all nodes are ready.
+        membership: How a node leaves the cluster and returns, for the `membership` fault.
+        transfer: The requests or commands that make the target the leader.
+        maintenance: The requests or commands of each task of the `maintenance` fault, by name.
+        admin_timeout: The time limit of one attempt to change the members or the leader, or to run
+            a task. A change of members is also retried for this long.
+        backup: The command that saves a node's data to the file `{backup}`.
+        restore: The command that creates a node's `{data}` from the file `{backup}`.
+        stop_signal: The signal that asks a node to shut down.
+        healthcheck: When a node is ready.
+        role: How to query a node for its role.
+        dump: How to read a node's entire state.
+        host_services: Services on this machine that the nodes must be able to reach.
+        url: The URL at which other services reach a node. With `https://`, clients use TLS too.
+        certificate: A PEM file on this machine, with the certificate that an `https://` node must
+            present to be ready, or with its authority. By default, any certificate is accepted.
+        restart: With `always`, a node that exits is restarted. Otherwise an exit is an error.
+        run_as_non_root: If Weaklink runs as root, make the program see the user `nobody`.
+        timeout: The time limit of one operation.
+        startup_timeout: How long the nodes may take to become ready.
+    """
+
+    command: Annotated[CommandArgv, Meta(min_length=1)]
+    client: ClientOptions | None = None
+    packages: OneOrMany[PackageText] = ()
+    ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
+    cwd: OsString = ""
+    files: dict[NodeFilePath, str] | None = None
+    environment: dict[VariableName, EnvironmentValue] | None = None
+    env_file: OneOrMany[OsString] = ()
+    allow_external: OneOrMany[VariableName] = ()
+    init: list[OsString | int | CommandArgv] = field(default_factory=list)
+    per_node: Mapping[PlaceholderName, Mapping[str, EnvironmentValue]] = {}
+    peer_format: str = "{node}={address}:{client}"
+    peer_separator: str = ","
+    bootstrap_node: str = ""
+    bootstrap_command: CommandArgv = field(default_factory=list)
+    form: ClusterSteps | None = None
+    join: ClusterSteps | None = None
+    on_each_start: ClusterSteps | None = None
+    post_start: ClusterSteps | None = None
+    membership: ProgramMembership | None = None
+    transfer: ClusterSteps | None = None
+    maintenance: Mapping[str, ClusterSteps] = {}
+    admin_timeout: Period = 15 * SECOND
+    backup: CommandArgv = field(default_factory=list)
+    restore: CommandArgv = field(default_factory=list)
+    stop_signal: SignalName = "SIGTERM"
+    healthcheck: HealthcheckOptions | None = None
+    role: RoleOptions | None = None
+    dump: DumpOptions | None = None
+    host_services: list[HostAndPort] = field(default_factory=list)
+    url: str = "http://{address}:{client}"
+    certificate: OsString = ""
+    restart: Literal["always", "no"] | bool = "no"
+    run_as_non_root: bool = False
+    timeout: Period = SECOND
+    startup_timeout: Period = 30 * SECOND
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if `init` is neither a command nor a list of commands."""
+        commands = [item for item in self.init if isinstance(item, list)]
+        if commands and not (len(commands) == len(self.init) and all(commands)):
+            yield OptionError(("init",), "expected a command, or a list of commands")
+
+    @property
+    def init_commands(self) -> list[CommandArgv]:
+        """The commands in `init`, which may be a single command."""
+        arguments: CommandArgv = [item for item in self.init if not isinstance(item, list)]
+        return [arguments] if arguments else [item for item in self.init if isinstance(item, list)]
