@@ -24,13 +24,13 @@ from weaklink.checker.lookup import (
 )
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.errors import HistoryError, SourceLocation
-from weaklink.harness.history.formats.column_mapping import GUESSED_UNIT_NOTE, ColumnMapping
-from weaklink.harness.history.formats.missing_fields import ONLY_COMPLETIONS_NOTE
-from weaklink.harness.history.formats.tabular.op_kinds import normalize_op_name
-from weaklink.harness.history.formats.unused_fields import require_optional_fields
 from weaklink.harness.history.history import History, rename_operations
 from weaklink.harness.history.micro_op_text import is_plain_op
 from weaklink.harness.history.op import INVOKE, Op
+from weaklink.harness.importers.column_mapping import GUESSED_UNIT_NOTE, ColumnMapping
+from weaklink.harness.importers.missing_fields import ONLY_COMPLETIONS_NOTE
+from weaklink.harness.importers.tabular.op_kinds import normalize_op_name
+from weaklink.harness.importers.unused_fields import require_optional_fields
 from weaklink.harness.interfaces.checker import Checker
 
 _FINAL_READ_FIELD = {"final?": "the mark of a final read"}

@@ -2,7 +2,7 @@
 
 Clients read ranges at current and past revisions, run transactions, attach keys to leases, compact,
 and watch. Operation values are requests and responses in etcd's report format (see
-`harness/history/formats/etcd_report.py`).
+`harness/importers/etcd_report.py`).
 """
 
 from __future__ import annotations
@@ -17,8 +17,10 @@ from msgspec import convert, to_builtins
 from weaklink.checker.etcd.checker import EtcdChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count
-from weaklink.harness.history.formats import etcd_report
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import INVOKE, OK, Op, invoke
+from weaklink.harness.importers import etcd_report
+from weaklink.harness.importers.etcd_report import (
     DeleteRequest,
     EtcdRequest,
     PutRequest,
@@ -28,8 +30,6 @@ from weaklink.harness.history.formats.etcd_report import (
     TxnRequest,
     ValueOrHash,
 )
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, OK, Op, invoke
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.register import (

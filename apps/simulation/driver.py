@@ -36,6 +36,7 @@ from weaklink.apps.simulation.host import GuestProcess, guest_environment
 from weaklink.apps.simulation.native_server import NativeServer, check_namespaces
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.apps.simulation.simulator import ProcessSimulator
+from weaklink.harness.analysis import antithesis_assertions
 from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.durations import SECOND, US, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
@@ -47,7 +48,6 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.capability_probe import check_can_drop_root
 from weaklink.harness.drivers.live.platforms.host import ProcessSpec
-from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver import (
     DriverConfig,

@@ -24,14 +24,14 @@ from weaklink.checker.etcd.violation import HEADLINES, EtcdDiscrepancy, serializ
 from weaklink.checker.etcd.watch import EtcdWatchChecker
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.history.history import History
+from weaklink.harness.importers.etcd_report import (
     PUT,
     EtcdReport,
     LeaseRevokeRequest,
     TxnRequest,
     report_from_history,
 )
-from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.interfaces.findings import Finding, FindingCode
 

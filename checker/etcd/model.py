@@ -9,7 +9,7 @@ from sys import intern
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.importers.etcd_report import (
     DELETE,
     PUT,
     EtcdKeyValue,

@@ -8,7 +8,7 @@ from itertools import zip_longest
 from weaklink.checker.etcd.model import EtcdModel, kv_matches
 from weaklink.checker.etcd.revision_order import RevisionTimeline
 from weaklink.checker.etcd.violation import EtcdDiscrepancy, format_change, format_kv, quote_text
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.importers.etcd_report import (
     PUT,
     EtcdKeyValue,
     EtcdReport,

@@ -13,7 +13,7 @@ from weaklink.checker.etcd.responses import EtcdResponseChecker
 from weaklink.checker.etcd.revision_order import INFINITY, RevisionTimeline
 from weaklink.checker.etcd.violation import EtcdDiscrepancy, format_change
 from weaklink.checker.etcd.watch import ALL_KEYS, EtcdWatchChecker
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.importers.etcd_report import (
     DELETE,
     PUT,
     EtcdReport,

@@ -17,7 +17,7 @@ from itertools import accumulate
 import numpy as np
 
 from weaklink.checker.etcd.violation import EtcdDiscrepancy
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.importers.etcd_report import (
     COMPACTED_ERROR,
     FUTURE_REVISION_ERROR,
     PUT,

@@ -9,7 +9,7 @@ from msgspec import Struct
 from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.importers.etcd_report import (
     DELETE,
     PUT,
     CompactRequest,

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.etcd.model import KeyChange, KeyEffect, hash_if_long, kv_matches
 from weaklink.checker.etcd.violation import EtcdDiscrepancy, format_change, format_kv, quote_text
-from weaklink.harness.history.formats.etcd_report import (
+from weaklink.harness.importers.etcd_report import (
     COMPACTED_ERROR,
     PUT,
     EtcdReport,

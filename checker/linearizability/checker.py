@@ -37,10 +37,10 @@ from weaklink.checker.models.base import PRECONDITION_FAILED, Model, as_model, i
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures
-from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 from weaklink.harness.history.values import to_json_data, value_key
+from weaklink.harness.importers.import_assumptions import detect_echoed_increments
 from weaklink.harness.interfaces.checker import (
     CheckBudget,
     CheckResult,

@@ -91,7 +91,7 @@ def parse_user_value(text: str, value_format: str = "json") -> Any:
     ('1.0', 'a')
     """
     if value_format == "cells":
-        from weaklink.harness.history.formats.table_cells import CellParser, TableDialect
+        from weaklink.harness.importers.table_cells import CellParser, TableDialect
 
         return CellParser(TableDialect()).parse(text)
     parse_number = str if value_format == "text" else None

@@ -36,9 +36,9 @@ from weaklink.checker.properties.per_key_base import (
 )
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formats import edn
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
+from weaklink.harness.importers import edn
 from weaklink.harness.interfaces.findings import FindingCode
 
 LATENCY_QUANTILES = (0, 0.5, 0.95, 0.99, 1)

@@ -15,8 +15,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.history.antithesis_assertions import (
+from weaklink.harness.analysis.antithesis_assertions import (
     ALWAYS_OR_UNREACHABLE,
     NEVER_REACHED,
     NEVER_TRUE,
@@ -28,6 +27,7 @@ from weaklink.harness.history.antithesis_assertions import (
     find_uncovered_assertions,
     merge_coverage,
 )
+from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
 from weaklink.harness.interfaces.checker import (

@@ -51,13 +51,13 @@ KERNEL_MODULES = (  # The slowest to compile come first.
     "weaklink.checker.linearizability.search.native.frontier_kernel",
     "weaklink.checker.transactions.graph_kernels",
     "weaklink.harness.history.column_kernels",
-    "weaklink.harness.history.formats.edn_scanner",
+    "weaklink.harness.importers.edn_scanner",
     "weaklink.checker.linearizability.search.native.table_kernels",
     "weaklink.checker.linearizability.monitors.failed_cas",
     "weaklink.checker.linearizability.encode.encoding_kernels",
     "weaklink.checker.linearizability.monitors.register_zones",
     "weaklink.checker.linearizability.search.native.depth_first_kernel",
-    "weaklink.harness.history.formats.cell_kernels",
+    "weaklink.harness.importers.cell_kernels",
     *_list_optional_kernels(),
 )
 # Cython generates this module. It has the support code that each kernel would otherwise repeat.

@@ -9,6 +9,11 @@ from textwrap import wrap
 
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.antithesis_assertions import (
+    AssertionCoverage,
+    find_uncovered_assertions,
+    merge_coverage,
+)
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
@@ -24,11 +29,6 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.antithesis_assertions import (
-    AssertionCoverage,
-    find_uncovered_assertions,
-    merge_coverage,
-)
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.interfaces.checker import Verdict, format_log_excerpts
 from weaklink.harness.interfaces.findings import FindingCode

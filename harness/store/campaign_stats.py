@@ -19,11 +19,11 @@ from typing import Annotated
 from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.interfaces.gaps import Gap

@@ -5,22 +5,22 @@ from __future__ import annotations
 from pathlib import Path
 
 from weaklink.harness.base.errors import HistoryError, UserError
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.compression import COMPRESSED_SUFFIXES
-from weaklink.harness.history.formats.file_loader import (
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.importers.column_mapping import ColumnMapping
+from weaklink.harness.importers.compression import COMPRESSED_SUFFIXES
+from weaklink.harness.importers.file_loader import (
     HISTORY_FILE_VARIANTS,
     HISTORY_FILES,
     INDEPENDENT_NOTE,
     apply_mapping,
     load_file,
 )
-from weaklink.harness.history.formats.jepsen_store import (
+from weaklink.harness.importers.jepsen_store import (
     TEXT_HISTORY,
     complete_values,
     lacks_poll_results,
 )
-from weaklink.harness.history.history import History
-from weaklink.harness.history.node_state import NodeState
 
 
 def load(

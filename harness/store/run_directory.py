@@ -154,7 +154,7 @@ class RunDirectory:
 
     def save_history(self, history: History, node_states: Mapping[NodeId, NodeState]) -> None:
         """Write history.edn, and each node's log.jsonl and state.json, after the workload ends."""
-        from weaklink.harness.history.formats.edn import dump_edn
+        from weaklink.harness.importers.edn import dump_edn
 
         self._close()
         with self._recording_write_errors(HISTORY_FILE):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage
 from weaklink.harness.analysis.event_coverage import AimedFault
 from weaklink.harness.analysis.file_kinds import FileKinds
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
@@ -19,7 +20,6 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.interfaces.checker import (
     CheckResult,

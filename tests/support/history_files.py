@@ -14,9 +14,9 @@ from unittest.mock import patch
 from msgspec.structs import astuple
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.file_loader import load_file
-from weaklink.harness.history.formats.import_assumptions import describe_assumptions
 from weaklink.harness.history.history import History
+from weaklink.harness.importers.file_loader import load_file
+from weaklink.harness.importers.import_assumptions import describe_assumptions
 
 _NUMBERS = (
     "0", "-0", "1", "-1", "1.0", "1.1", "1.10", "1e0", "-0.0", "1048576", "9" * 18, "9" * 19,

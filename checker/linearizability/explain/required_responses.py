@@ -47,10 +47,10 @@ from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, OpClass, as_m
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formats.import_assumptions import iter_single_key_ops
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.importers.import_assumptions import iter_single_key_ops
 from weaklink.harness.interfaces.checker import Anomaly, CheckBudget
 
 MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.

@@ -41,13 +41,13 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formatting import (
     format_value,
     pluralize,
     sanitize_line,
     strip_control_chars,
 )
+from weaklink.harness.importers.column_mapping import ColumnMapping
 from weaklink.harness.interfaces.checker import CheckResult, format_log_excerpts
 from weaklink.harness.interfaces.findings import Finding, list_remedies
 from weaklink.harness.interfaces.gaps import list_gap_codes

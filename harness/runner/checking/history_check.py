@@ -45,10 +45,10 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
-from weaklink.harness.history.formats.import_assumptions import describe_assumptions
 from weaklink.harness.history.history import History
 from weaklink.harness.history.micro_op_text import is_plain_op
 from weaklink.harness.history.op import INVOKE, OK
+from weaklink.harness.importers.import_assumptions import describe_assumptions
 from weaklink.harness.interfaces.checker import (
     CheckResult,
     CheckStages,
@@ -354,7 +354,7 @@ def is_etcd_report(path: Path) -> bool:
     """Return whether `path` is a report of etcd's robustness tests."""
     if not path.is_dir():  # A report is a directory. This avoids the slow import below.
         return False
-    from weaklink.harness.history.formats import etcd_report
+    from weaklink.harness.importers import etcd_report
 
     return etcd_report.is_etcd_report(path)
 
@@ -369,7 +369,7 @@ def check_etcd_report(
         LimitExceeded: If the check had to be interrupted.
     """
     from weaklink.checker.etcd.checker import check_report
-    from weaklink.harness.history.formats.etcd_report import open_report
+    from weaklink.harness.importers.etcd_report import open_report
 
     start = time.perf_counter()
     try:

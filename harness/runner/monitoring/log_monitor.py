@@ -14,14 +14,14 @@ from pathlib import Path
 
 from msgspec.structs import asdict
 
-from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.base.errors import UserError, truncate_middle
-from weaklink.harness.base.log_patterns import LogPattern, PatternTimeoutError
-from weaklink.harness.history.antithesis_assertions import (
+from weaklink.harness.analysis.antithesis_assertions import (
     ASSERTION_FILE_GLOB,
     AssertionReport,
     parse_assertion_line,
 )
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.errors import UserError, truncate_middle
+from weaklink.harness.base.log_patterns import LogPattern, PatternTimeoutError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, STUB_CALL_F, Op, observation
 from weaklink.harness.interfaces.driver import DriverCommand, InterpreterPort

@@ -34,7 +34,7 @@ Locks, at "lock/<key>" in the lock service (v3lock):
   lock with this token. Otherwise it fails with `refused`.
 
 In the `etcd-robustness` workload, values are requests and responses in the format of etcd's
-robustness reports (harness/history/formats/etcd_report.py):
+robustness reports (harness/importers/etcd_report.py):
 
 - range, transact, grant, revoke, compact: one request each. A "revision compacted" error is a valid
   response, so the operation is ok.
@@ -62,8 +62,8 @@ from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
-from weaklink.harness.history.formats import etcd_report as report
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.importers import etcd_report as report
 from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
 from weaklink.systems.databases.etcd import spellings as forms
 from weaklink.systems.databases.etcd.gateway import (

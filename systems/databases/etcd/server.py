@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.clients.http_transport import NodeHttpConnection
-from weaklink.harness.history.formats import etcd_report as report
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.importers import etcd_report as report
 from weaklink.harness.interfaces.external_system import (
     GO_FATAL_LOG_PATTERNS,
     ClientLibrary,

@@ -14,7 +14,7 @@ from random import Random
 from msgspec import json
 
 from weaklink.harness.clients.http_transport import NodeHttpConnection
-from weaklink.harness.history.formats.etcd_report import COMPACTED_ERROR
+from weaklink.harness.importers.etcd_report import COMPACTED_ERROR
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
 from weaklink.systems.databases.etcd.gateway import (

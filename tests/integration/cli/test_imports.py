@@ -25,8 +25,8 @@ PLAN_MACHINERY = {
 }
 PROCESS_MACHINERY = {"asyncio", "httpx", "weaklink.harness.drivers.live.driver"}
 OTHER_FORMATS = {
-    "weaklink.harness.history.formats.edn_loader",
-    "weaklink.harness.history.formats.tabular.events",
+    "weaklink.harness.importers.edn_loader",
+    "weaklink.harness.importers.tabular.events",
 }
 OTHER_WORKLOADS = {"weaklink.workloads.kafka", "weaklink.checker.transactions"}
 # The modules for external programs and applications, as patterns of their names below `weaklink`.

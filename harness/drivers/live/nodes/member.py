@@ -10,6 +10,7 @@ from typing import Any, Unpack
 
 from msgspec.structs import replace
 
+from weaklink.harness.analysis import antithesis_assertions
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, InfrastructureError
 from weaklink.harness.drivers.live.platforms import host_files
@@ -21,7 +22,6 @@ from weaklink.harness.drivers.live.platforms.host import (
     ProcessSpec,
 )
 from weaklink.harness.drivers.live.processes import stack_dump
-from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId
 
 _GO_CRASH_EXIT_CODE = 2

@@ -9,8 +9,8 @@ from msgspec import convert, to_builtins
 
 from tests.support.generators import etcd_reports
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.history.formats.etcd_report import TxnOperation, TxnRequest
 from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.importers.etcd_report import TxnOperation, TxnRequest
 
 
 class Store:

@@ -30,7 +30,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.etcd.checker import check_report
 from weaklink.checker.etcd.violation import HEADLINES
 from weaklink.harness.cli.main import main
-from weaklink.harness.history.formats.etcd_report import EtcdReport, ReportLocation, open_report
+from weaklink.harness.importers.etcd_report import EtcdReport, ReportLocation, open_report
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.findings import Finding, FindingCode
 

@@ -13,8 +13,8 @@ from tests.support.fakes.reference_objects import REFERENCE_OBJECTS, generate_hi
 from tests.support.oracles.linearizability import is_linearizable
 from tests.support.seeds import Seeds
 from weaklink import check
-from weaklink.harness.history.formats.import_assumptions import describe_assumptions
 from weaklink.harness.history.history import History
+from weaklink.harness.importers.import_assumptions import describe_assumptions
 
 
 def refuse(*failures: tuple[int, Any]) -> History:

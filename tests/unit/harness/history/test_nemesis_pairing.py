@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from tests.support.seeds import Seeds
-from weaklink.harness.history.formats.edn import dump_edn
-from weaklink.harness.history.formats.file_loader import load_file
 from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
+from weaklink.harness.importers.edn import dump_edn
+from weaklink.harness.importers.file_loader import load_file
 
 
 def interleave_kills(rng: Random) -> tuple[list[Op], list[int]]:

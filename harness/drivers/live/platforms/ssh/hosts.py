@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 import paramiko
 
+from weaklink.harness.analysis import antithesis_assertions
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
@@ -46,7 +47,6 @@ from weaklink.harness.drivers.live.platforms.ssh.config import resolve_host_conf
 from weaklink.harness.drivers.live.platforms.ssh.nat import check_private_network
 from weaklink.harness.drivers.live.processes import stack_dump
 from weaklink.harness.drivers.live.processes.control_channel import ControlChannel
-from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.ssh_target import SshOptions, SshTarget, parse_ssh_target
 

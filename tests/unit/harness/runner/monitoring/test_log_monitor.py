@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.analysis.antithesis_assertions import AssertionReport, parse_assertion_line
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.antithesis_assertions import AssertionReport, parse_assertion_line
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.plan.schema import LogRules, dump_plan
