@@ -134,7 +134,7 @@ def _coerce_history(history: Any, *, split_key: bool) -> History:
     if isinstance(history, History):
         return history
     if isinstance(history, (str, Path)):
-        from weaklink.harness.store.history_loader import load
+        from weaklink.harness.results.history_loader import load
 
         return load(history, split_key=split_key)
     if isinstance(history, Sequence) and all(type(op) is Op for op in history):

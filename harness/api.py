@@ -17,6 +17,7 @@ from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import build_tree
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.libraries import prepare_dependencies, prepare_packages
@@ -36,7 +37,6 @@ from weaklink.harness.runner.reproduction.repro_command import (
 )
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 
 
 def run(

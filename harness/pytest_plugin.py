@@ -19,8 +19,8 @@ import pytest
 
 if TYPE_CHECKING:
     from weaklink.harness.cluster.client import Cluster
+    from weaklink.harness.results.run_result import RunResult
     from weaklink.harness.runner.publishing.matrices import MatrixResult
-    from weaklink.harness.store.run_result import RunResult
 
 
 class WeaklinkFixture:

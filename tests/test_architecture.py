@@ -437,7 +437,7 @@ EXTERNAL_PHRASES = {
     ("harness/report/text/stacks.py", "created by"),
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
-    ("harness/store/error_findings.py", "runtime error"),  # Go.
+    ("harness/results/error_findings.py", "runtime error"),  # Go.
     ("apps/compose/containers/project.py", "already exists"),  # containerd.
     ("systems/databases/sql/session.py", "is not available"),  # PostgreSQL, about an extension.
     ("apps/intercept/protocols/sql.py", "repeatable read"),  # An SQL statement of a service.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weaklink.apps.intercept.steps import StepEvent
 from weaklink.apps.intercept.traffic import UndecodedTraffic
-from weaklink.harness.store.run_result import ResultSection, RunResult
+from weaklink.harness.results.run_result import ResultSection, RunResult
 
 
 class ObservedSteps(ResultSection, frozen=True):

@@ -19,6 +19,7 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.results.run_result import first_clause
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.executors.execution import ExecutorConfig
@@ -28,7 +29,6 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.fuzz_support import FuzzSupport
 from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
-from weaklink.harness.store.run_result import first_clause
 from weaklink.nemesis.actions import CLIENTS
 
 STEP_FAULT_WEIGHT = 5  # Each other kind has a weight from 1 to 3.

@@ -60,8 +60,8 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.node_logs import NODE_LOG_FILE
-from weaklink.harness.store.run_directory import CHOICES_FILE
+from weaklink.harness.results.node_logs import NODE_LOG_FILE
+from weaklink.harness.results.run_directory import CHOICES_FILE
 from weaklink.nemesis.actions import CLIENTS, PROCESS_ACTIONS, DropLinks, FailDiskCalls, ShapeLinks
 from weaklink.nemesis.runtime.file_operations import CREATES
 from weaklink.nemesis.runtime.triggers import LOGS, WRITES, TriggerSet

@@ -16,8 +16,8 @@ from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, CaseRecord, find_cas
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.signature import FailureSignature
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.signature import FailureSignature
 
 
 def describe_run(

@@ -25,7 +25,7 @@ from weaklink.apps.sweep.session_spec import (
     SweepFinding,
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase
-from weaklink.harness.store.signature import get_finding_code
+from weaklink.harness.results.signature import get_finding_code
 
 StoreTable: TypeAlias = tuple[str, str]
 _KIND_ORDER = (ChangeKind.CALL, ChangeKind.INSERT, ChangeKind.DELETE, ChangeKind.UPDATE)

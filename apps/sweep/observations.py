@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaklink.apps.sweep.session_spec import ScenarioRecord, ScenarioRecording
-from weaklink.harness.store.run_result import ResultSection, RunResult
+from weaklink.harness.results.run_result import ResultSection, RunResult
 
 
 class ScenarioObservations(ResultSection, frozen=True):

@@ -28,9 +28,9 @@ from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import SearchEvent
-from weaklink.harness.store.run_result import RunResult
 
 
 class SweepReporter:

@@ -32,8 +32,8 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.report.text import junit
-from weaklink.harness.store.run_directory import safe_read_json, write_atomic, write_json
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_directory import safe_read_json, write_atomic, write_json
+from weaklink.harness.results.run_result import RunResult
 
 STATE_FILE = "sweep.json"
 PAGE_FILE = "coverage.html"

@@ -16,7 +16,7 @@ from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.session_spec import RequestId, RequestObservation
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.interfaces.gaps import Gap
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 _COMPARED_PROTOCOLS = ("postgres", "mysql", "mongodb")  # Redis is compared only on request.
 

@@ -33,7 +33,7 @@ from weaklink.apps.sweep.session_spec import (
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 REFERENCE_RUNS = 3
 VALUE_CONTROLS = 3  # For a difference only in values, which may be chosen at random.

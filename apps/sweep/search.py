@@ -40,6 +40,7 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.executors.process_pool import preload_modules
 from weaklink.harness.runner.plans import plan_loader
@@ -56,7 +57,6 @@ from weaklink.harness.search.case_source import (
     RunBatch,
 )
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
-from weaklink.harness.store.run_result import RunResult
 
 _UNLIMITED_TIME = 365 * 86_400 * SECOND
 # Slow imports that most runs need, and that building a plan does not.

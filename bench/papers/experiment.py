@@ -31,14 +31,14 @@ from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.matrix_record import PLOT_FILE, CellLabels
+from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.matrix_record import PLOT_FILE, CellLabels
-from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
 
 ROOT = Path(__file__).resolve().parents[2]
 PLANS_DIR = ROOT / "bench" / "papers" / "plans"

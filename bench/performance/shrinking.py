@@ -27,6 +27,7 @@ from bench.bugs import cli, search
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
 from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.seeded_bugs import without_bug
 from weaklink.harness.runner.run import run_plan
@@ -34,7 +35,6 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.store.run_directory import load_run
 from weaklink.systems import SEEDED_BUG_MODULES
 
 ROW_FORMAT = "{:<28}{:>8}{:>8}{:>8}{:>8}{:>9}  {}"

@@ -23,7 +23,7 @@ from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 CASES = (
     (

@@ -21,7 +21,7 @@ from bench.findings.search import ROOT, FirstFailure, SearchRecord, get_commit
 from bench.unknown_bugs.bugs import FixedBug
 from weaklink.harness.base.exit_codes import EXIT_INTERRUPTED, EXIT_OK
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.store.run_directory import PLAN_FILE
+from weaklink.harness.results.run_directory import PLAN_FILE
 
 WEAKLINK = Path(sys.executable).with_name("weaklink")
 SEARCH_LOG = "searches.jsonl"

@@ -16,7 +16,7 @@ import weaklink
 SECTIONS = {
     "Running plans": ("harness.api", "harness.cluster", "harness.runner"),
     "Searches": ("harness.search",),
-    "Histories": ("harness.history", "harness.store"),
+    "Histories": ("harness.history", "harness.results"),
     "Models": ("checker.models",),
     "Checkers": ("checker", "harness.interfaces.checker", "harness.interfaces.findings"),
     "Adapters for external systems": ("harness.interfaces.external_system",),

@@ -39,7 +39,7 @@ class ReportedCommand(CommandWithExamples):
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command, which counts as unfinished until it returns."""
-        from weaklink.harness.store.job_status import record_exit_code
+        from weaklink.harness.results.job_status import record_exit_code
 
         with self._track(ctx.params), self._track_shard(ctx.params):
             exit_code = super().invoke(ctx)
@@ -58,9 +58,9 @@ class ReportedCommand(CommandWithExamples):
         from hashlib import sha256
 
         from weaklink.harness.history.formatting import join_truncated
+        from weaklink.harness.results.job_status import ShardedCommand
         from weaklink.harness.runner.executors.execution import parse_shard
         from weaklink.harness.runner.publishing.reports import track_shard
-        from weaklink.harness.store.job_status import ShardedCommand
 
         number, count = parse_shard(params["shard"])
         plans = params.get("plans") or params.get("names") or [params["plan"]]

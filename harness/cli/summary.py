@@ -46,28 +46,28 @@ from weaklink.harness.report.text.warnings import (
     is_unknown_from_early_stop,
     order_failures_first,
 )
-from weaklink.harness.runner.plans.plan_info import describe_system
-from weaklink.harness.runner.reproduction.repro_command import (
-    format_pack_command,
-    format_replay_command,
-    format_report_command,
-)
-from weaklink.harness.store.error_findings import find_crash_cause
-from weaklink.harness.store.replay_result import ReplayStatus
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.error_findings import find_crash_cause
+from weaklink.harness.results.replay_result import ReplayStatus
+from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     FAILURE_REPORT_FILE,
     GUEST_RECORDING_FILE,
     find_first_plot,
 )
-from weaklink.harness.store.run_evidence import RunEvidence
-from weaklink.harness.store.run_result import (
+from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.run_result import (
     EVIDENCE_CHECK,
     CheckOutcome,
     RunResult,
     append_cause,
     capitalize_sentence,
     select_new_failures,
+)
+from weaklink.harness.runner.plans.plan_info import describe_system
+from weaklink.harness.runner.reproduction.repro_command import (
+    format_pack_command,
+    format_replay_command,
+    format_report_command,
 )
 
 # The statement of the ZooKeeper checker already names these models, in other words.

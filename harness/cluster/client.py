@@ -38,7 +38,7 @@ from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
-from weaklink.harness.store.node_logs import NODE_LOG_FILE
+from weaklink.harness.results.node_logs import NODE_LOG_FILE
 from weaklink.nemesis.actions import (
     CLIENTS,
     QUORUM_SAFE,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from weaklink.harness.base.run_notes import RunNote
     from weaklink.harness.report.reported_run import ReportedRun
-    from weaklink.harness.store.job_status import JobStatus
+    from weaklink.harness.results.job_status import JobStatus
 
 
 def write_report(run: ReportedRun, *, plot_command: str = "") -> list[RunNote]:

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from weaklink.harness.plan.schema import Plan
     from weaklink.harness.report.reported_run import ReportedRun
     from weaklink.harness.report.text.warnings import RenderErrorLog
-    from weaklink.harness.store.node_logs import LogLine
-    from weaklink.harness.store.run_result import ResultSection
+    from weaklink.harness.results.node_logs import LogLine
+    from weaklink.harness.results.run_result import ResultSection
 
 
 class PageTab(Struct, frozen=True):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.executors.execution import (
     ExecutorConfig,
@@ -20,7 +21,6 @@ from weaklink.harness.runner.executors.subprocess_run import run_timeout
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.reproduction.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
-from weaklink.harness.store.run_result import RunResult
 
 
 def list_runs(built: Sequence[BuiltPlan]) -> list[Plan | BuiltPlan]:

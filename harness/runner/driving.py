@@ -29,13 +29,13 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_directory import HISTORY_FILE, RunDirectory
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.driver_options import get_max_events
 from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.harness.runner.driven_run import DrivenRun
 from weaklink.harness.runner.monitoring.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.run_options import StatusCallback
-from weaklink.harness.store.run_directory import HISTORY_FILE, RunDirectory
 
 # The CPU time limit of each check in a run with `max_events`.
 _CHECK_BASE_TIME = 3 * SECOND

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.checking.accepted_failures import put_new_finding_first
@@ -34,7 +35,6 @@ from weaklink.harness.runner.driving import (
 from weaklink.harness.runner.reproduction.failure_replay import replay_failure
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.saving import RunSaver
-from weaklink.harness.store.run_result import RunResult
 
 _DEFAULT_OPTIONS = RunOptions()
 

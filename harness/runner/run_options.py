@@ -14,7 +14,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver import DriverConfigHook, DriverStatus
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 StatusCallback = Callable[[DriverStatus, Sequence[Op]], None]
 

@@ -18,23 +18,23 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.recording.focus import choose_watched_focus
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.job_status import stamp_run
+from weaklink.harness.results.run_directory import (
+    RunDirectory,
+    create_run_directory,
+    discard_run,
+    save_provisional_results,
+)
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.checking.accepted_failures import list_violation_signatures
 from weaklink.harness.runner.driving import FinishedRun, save_history
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.reproduction.recording_hint import find_recording_hint
 from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.job_status import stamp_run
-from weaklink.harness.store.recording_focus import choose_watched_focus
-from weaklink.harness.store.run_directory import (
-    RunDirectory,
-    create_run_directory,
-    discard_run,
-    save_provisional_results,
-)
-from weaklink.harness.store.run_result import RunResult
 
 
 class RunSaver:

@@ -43,17 +43,17 @@ from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import PinnedClients, Plan
+from weaklink.harness.results.node_logs import (
+    list_nodes_with_logs,
+    read_node_log,
+    separate_stack_dumps,
+)
+from weaklink.harness.results.run_result import COMPLETENESS_CHECK
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.libraries import prepare_dependencies
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.store.node_logs import (
-    list_nodes_with_logs,
-    read_node_log,
-    separate_stack_dumps,
-)
-from weaklink.harness.store.run_result import COMPLETENESS_CHECK
 
 # A workload that chooses its operations at random runs until each has worked, within these limits.
 MAX_RANDOM_OPS = 200

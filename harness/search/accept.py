@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
+from weaklink.harness.results.acceptance_history import find_obsolete_reasons
+from weaklink.harness.results.campaign_stats import group_into_sessions, load_tallies
 from weaklink.harness.search.accepted_file import (
     CampaignFailure,
     CellFailure,
@@ -19,8 +21,6 @@ from weaklink.harness.search.accepted_file import (
     save_accepted,
     select_scopes,
 )
-from weaklink.harness.store.acceptance_history import find_obsolete_reasons
-from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
 
 
 class AcceptanceUpdate(Struct, frozen=True):

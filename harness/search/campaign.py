@@ -26,6 +26,19 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.packages.client_libraries import LibraryConflictError
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results import campaign_stats, failure_db
+from weaklink.harness.results.acceptance_history import find_obsolete_reasons
+from weaklink.harness.results.campaign_stats import PlanFileTally, is_deterministic
+from weaklink.harness.results.job_status import record_unsaved_results, stamp_workflow_run
+from weaklink.harness.results.run_directory import (
+    PLAN_FILE,
+    delete_run_directory,
+    format_directory_name,
+    recover_run_result,
+    write_json,
+)
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.triage import TriageReport, load_triage
 from weaklink.harness.runner.checking.accepted_failures import (
     list_all_signatures,
     list_new_signatures,
@@ -70,19 +83,6 @@ from weaklink.harness.search.events import (
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
 from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
-from weaklink.harness.store import campaign_stats, failure_db
-from weaklink.harness.store.acceptance_history import find_obsolete_reasons
-from weaklink.harness.store.campaign_stats import PlanFileTally, is_deterministic
-from weaklink.harness.store.job_status import record_unsaved_results, stamp_workflow_run
-from weaklink.harness.store.run_directory import (
-    PLAN_FILE,
-    delete_run_directory,
-    format_directory_name,
-    recover_run_result,
-    write_json,
-)
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import TriageReport, load_triage
 
 R = TypeVar("R")
 

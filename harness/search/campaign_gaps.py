@@ -18,11 +18,11 @@ from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.guarantee_plans import is_always_tolerated
-from weaklink.harness.store.run_result import RunResult
 from weaklink.nemesis.catalog import KILL, LOSE_UNSYNCED, get_fault_type
 
 MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.

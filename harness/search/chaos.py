@@ -11,6 +11,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.publishing.matrices import MatrixCollector
 from weaklink.harness.runner.run_options import Retention
@@ -20,7 +21,6 @@ from weaklink.harness.search.campaign_gaps import find_plans_not_run
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent
-from weaklink.harness.store.run_result import RunResult
 
 
 def chaos_search(names: Sequence[str], options: CampaignOptions) -> Search[CampaignResult]:

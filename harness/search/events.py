@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 R = TypeVar("R")
 

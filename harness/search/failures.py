@@ -15,6 +15,10 @@ from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.migration import add_former_outcomes, omit_former_defaults
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results import failure_db
+from weaklink.harness.results.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.triage import MAX_EXAMPLES, FailureExample, FailureRecord
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import (
@@ -31,10 +35,6 @@ from weaklink.harness.search.random_plans.cluster_config import (
 )
 from weaklink.harness.search.random_plans.system_settings import is_bundled, list_tuning_options
 from weaklink.harness.search.shrink import ShrinkResult
-from weaklink.harness.store import failure_db
-from weaklink.harness.store.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import MAX_EXAMPLES, FailureExample, FailureRecord
 from weaklink.nemesis.catalog import get_declared_name
 
 

@@ -18,6 +18,8 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.error_findings import error_to_finding, find_crash_cause
+from weaklink.harness.results.run_result import RunResult, compare_with_expected, first_clause
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.accepted_file import get_acceptance_scope
@@ -57,8 +59,6 @@ from weaklink.harness.search.search_space import (
     describe_untested_faults,
     list_searched_faults,
 )
-from weaklink.harness.store.error_findings import error_to_finding, find_crash_cause
-from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 # The errors with which a program may react to settings that it cannot use.

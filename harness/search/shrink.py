@@ -30,6 +30,26 @@ from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
+from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.results.run_directory import (
+    CHOICES_FILE,
+    SHRUNK_PLAN_FILE,
+    StoredRun,
+    delete_run_directory,
+    load_results,
+    load_run,
+    safe_read_bytes,
+    update_symlink,
+    write_atomic,
+)
+from weaklink.harness.results.run_result import (
+    CheckOutcome,
+    Expectations,
+    RunResult,
+    failure_signatures,
+    get_expected_verdict,
+)
+from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.building.libraries import prepare_dependencies
 from weaklink.harness.runner.checking.check_suite import CheckSuite
@@ -47,26 +67,6 @@ from weaklink.harness.search.shrinker.explicit_faults import extract_applied_fau
 from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
 from weaklink.harness.search.shrinker.schedule_choices import shrink_schedule_choices
 from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
-from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
-from weaklink.harness.store.run_directory import (
-    CHOICES_FILE,
-    SHRUNK_PLAN_FILE,
-    StoredRun,
-    delete_run_directory,
-    load_results,
-    load_run,
-    safe_read_bytes,
-    update_symlink,
-    write_atomic,
-)
-from weaklink.harness.store.run_result import (
-    CheckOutcome,
-    Expectations,
-    RunResult,
-    failure_signatures,
-    get_expected_verdict,
-)
-from weaklink.harness.store.signature import FailureSignature
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S = 10.0

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 # The limit for each failure.
 MAX_SHRINK_TIME_S = {DriverMode.SIM: 60, DriverMode.LIVE: 600, DriverMode.VM: 600}

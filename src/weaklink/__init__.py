@@ -73,7 +73,7 @@ _HOMES = {
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"
     " SearchEvent SearchFinished SearchNotice ShrinkStarted",
     "harness.search.failures": "FailedRuns",
-    "harness.store.history_loader": "load",
+    "harness.results.history_loader": "load",
 }
 
 

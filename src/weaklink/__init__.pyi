@@ -132,6 +132,7 @@ from weaklink.harness.interfaces.system import (
     plugin as plugin,
 )
 from weaklink.harness.interfaces.workload import Workload as Workload
+from weaklink.harness.results.history_loader import load as load
 from weaklink.harness.runner.publishing.matrices import MatrixResult as MatrixResult
 from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
 from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
@@ -146,7 +147,6 @@ from weaklink.harness.search.events import (
     ShrinkStarted as ShrinkStarted,
 )
 from weaklink.harness.search.failures import FailedRuns as FailedRuns
-from weaklink.harness.store.history_loader import load as load
 from weaklink.nemesis.actions import (
     BumpClock as BumpClock,
     ClusterView as ClusterView,

@@ -29,10 +29,10 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.state_machine import CompleteOp, ReportState, Send
 from weaklink.harness.interfaces.system import DelegatingSystem, StateMachineSystem
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.recording.recorded_steps import ValueFormatter
+from weaklink.harness.recording.recording import MessageOutcome, MessageRecord, Recording
 from weaklink.harness.runner.building.build import assemble_test
 from weaklink.harness.runner.driving import OpRecorder
-from weaklink.harness.store.recorded_steps import ValueFormatter
-from weaklink.harness.store.recording import MessageOutcome, MessageRecord, Recording
 
 _FORMATTER = ValueFormatter(lambda value: value)
 

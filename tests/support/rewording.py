@@ -165,8 +165,8 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     from tests.unit.checker.test_golden_verdicts import GENERATED_CASES
     from weaklink import CasRegisterModel, History, LinearizabilityChecker, load
     from weaklink.checker.base.budget import default_budget
+    from weaklink.harness.results.run_result import compare_with_expected
     from weaklink.harness.runner.checking.check_suite import CheckSuite
-    from weaklink.harness.store.run_result import compare_with_expected
 
     results = {
         f"{kind}/{seed}": generate(Random(f"{kind}/{seed}"))
@@ -188,7 +188,7 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
 def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[str, Any]:
     from weaklink.harness.base.run_notes import NoteCode
     from weaklink.harness.report import attribution
-    from weaklink.harness.store.run_result import (
+    from weaklink.harness.results.run_result import (
         failure_signatures,
         format_headline,
         primary_failures,

@@ -18,7 +18,7 @@ from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.store.file_ownership import list_outputs
+from weaklink.harness.results.file_ownership import list_outputs
 
 IGNORE_FILE = ".dockerignore"
 

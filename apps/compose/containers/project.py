@@ -68,7 +68,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.store.file_ownership import is_results_directory
+from weaklink.harness.results.file_ownership import is_results_directory
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.runtime.tcp_settings import select_tcp_sysctls
 

@@ -50,7 +50,7 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.interfaces.findings import Finding
-from weaklink.harness.store.signature import normalize_message, normalize_summary
+from weaklink.harness.results.signature import normalize_message, normalize_summary
 from weaklink.nemesis.recorded.intervals import (
     find_disturbed_periods,
     find_fault_and_epoch_intervals,

@@ -44,7 +44,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.store.node_logs import LogLine
+from weaklink.harness.results.node_logs import LogLine
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import STEP
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from weaklink.harness.store.node_logs import LogLine
+from weaklink.harness.results.node_logs import LogLine
 
 UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 _VARIABLE_TEXT = re.compile(rf"{UUID.pattern}|[^\W_]*\d[^\W_]*")

@@ -20,7 +20,7 @@ from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.template_environment import create_jinja_env
 from weaklink.harness.report.text.markdown import format_code_block
 from weaklink.harness.report.text.warnings import RenderErrorLog
-from weaklink.harness.store.run_result import ResultSection
+from weaklink.harness.results.run_result import ResultSection
 
 TEMPLATES_DIR = Path(__file__).with_name("templates")
 

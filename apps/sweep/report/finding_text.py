@@ -12,7 +12,7 @@ from weaklink.apps.sweep.effects.records import ChangeKind, Deviation
 from weaklink.apps.sweep.report.case_view import format_watch
 from weaklink.apps.sweep.session_spec import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import pluralize, sanitize_line, truncate_end
-from weaklink.harness.store.campaign_stats import REVIEW_REASON
+from weaklink.harness.results.campaign_stats import REVIEW_REASON
 
 UNDER_LOAD = "Under the whole workload"
 RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."

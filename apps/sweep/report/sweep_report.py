@@ -20,7 +20,7 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.text.junit import JUnitTest, make_gap_test
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 SYMBOLS = {
     "passed": "✓",

@@ -20,6 +20,8 @@ from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.triage import NOT_RUN, TriageReport
 from weaklink.harness.runner.reproduction.repro_command import (
     executable_name,
     format_accept_command,
@@ -44,8 +46,6 @@ from weaklink.harness.search.events import (
 )
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.search.fuzz import fuzz_search
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import NOT_RUN, TriageReport
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.

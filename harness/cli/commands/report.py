@@ -19,6 +19,7 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
+from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.runner.checking.recheck import (
     RecheckedRun,
     can_add_recording,
@@ -30,7 +31,6 @@ from weaklink.harness.runner.plans.plan_info import system_name
 from weaklink.harness.runner.publishing.reports import write_index
 from weaklink.harness.runner.publishing.web_browser import start_browser
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
-from weaklink.harness.store.run_evidence import RunEvidence
 
 
 def regenerate_report(

@@ -22,6 +22,8 @@ from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.run_result import CheckOutcome, RunResult
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.executors.execution import LOCAL_EXECUTOR, ExecutorConfig
@@ -36,8 +38,6 @@ from weaklink.harness.runner.reproduction.replay import (
     prepare_replay,
 )
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
-from weaklink.harness.store.run_evidence import RunEvidence
-from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
 if TYPE_CHECKING:
     from weaklink.harness.runner.vm.guest_replay import RecordedRun

@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.interfaces.state_machine import replica_group
-from weaklink.harness.store.recorded_steps import ValueFormatter
+from weaklink.harness.recording.recorded_steps import ValueFormatter
 
 MAX_DIFFERENCES = 3
 MAX_CONTENT_BYTES = 100_000  # A replay keeps thousands of samples.

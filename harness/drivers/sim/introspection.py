@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.store.recorded_steps import CollectionSize, RecordedStep
+from weaklink.harness.recording.recorded_steps import CollectionSize, RecordedStep
 
 MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
 MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.

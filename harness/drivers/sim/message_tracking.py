@@ -13,8 +13,8 @@ from weaklink.harness.drivers.sim.cluster import SimEndpoint, SimLink, SimNode
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Effect, Message
-from weaklink.harness.store.recorded_steps import RecordedMessage
-from weaklink.harness.store.recording import MessageOutcome
+from weaklink.harness.recording.recorded_steps import RecordedMessage
+from weaklink.harness.recording.recording import MessageOutcome
 
 
 class MessageObserver(Protocol):

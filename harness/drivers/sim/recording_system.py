@@ -41,7 +41,9 @@ from weaklink.harness.interfaces.system import (
     StepMonitor,
     get_step_checker,
 )
-from weaklink.harness.store.recorded_steps import (
+from weaklink.harness.recording.builder import RawRecording
+from weaklink.harness.recording.focus import TimeWindow, is_in_windows
+from weaklink.harness.recording.recorded_steps import (
     INVOKE,
     MESSAGE,
     START,
@@ -50,9 +52,7 @@ from weaklink.harness.store.recorded_steps import (
     RecordedStep,
     ValueFormatter,
 )
-from weaklink.harness.store.recording import MessageOutcome, StateRecord
-from weaklink.harness.store.recording_builder import RawRecording
-from weaklink.harness.store.recording_focus import TimeWindow, is_in_windows
+from weaklink.harness.recording.recording import MessageOutcome, StateRecord
 
 
 class StopReplay(BaseException):

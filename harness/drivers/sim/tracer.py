@@ -28,16 +28,16 @@ from weaklink.harness.drivers.sim.recording_system import (
     StopReplay,
 )
 from weaklink.harness.interfaces.driver import DriverConfig, DriverResult, InterpreterPort
-from weaklink.harness.store.recorded_steps import RecordedStep, ValueFormatter
-from weaklink.harness.store.recording import Recording, ReplicaDivergence
-from weaklink.harness.store.recording_builder import build_recording
-from weaklink.harness.store.recording_focus import (
+from weaklink.harness.recording.builder import build_recording
+from weaklink.harness.recording.focus import (
     RecordingFocus,
     TimeWindow,
     intersect_windows,
     merge_windows,
 )
-from weaklink.harness.store.step_selection import (
+from weaklink.harness.recording.recorded_steps import RecordedStep, ValueFormatter
+from weaklink.harness.recording.recording import Recording, ReplicaDivergence
+from weaklink.harness.recording.step_selection import (
     select_divergence_steps,
     select_invariant_steps,
     select_operation_steps,

@@ -25,7 +25,7 @@ from weaklink.harness.drivers.vm.inputs import (
 )
 from weaklink.harness.drivers.vm.machine import GuestJob, check_job
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.run_directory import (
     DEFAULT_MAX_BYTES,
     GUEST_RECORDING_FILE,
     safe_read_bytes,

@@ -16,7 +16,7 @@ from weaklink.harness.report.matrix.figures import (
     format_number,
     resolve_phase,
 )
-from weaklink.harness.store.matrix_record import MatrixRun
+from weaklink.harness.results.matrix_record import MatrixRun
 
 _CLIENT_EXPLANATIONS = {
     ClientLimit.RATE: (

@@ -12,7 +12,7 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.text.performance import IMPRECISE_MARK
-from weaklink.harness.store.matrix_record import MatrixRun
+from weaklink.harness.results.matrix_record import MatrixRun
 
 NO_VALUE = "-"
 PERCENTILES = {

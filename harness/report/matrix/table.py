@@ -38,7 +38,7 @@ from weaklink.harness.report.text.performance import (
     find_slowest_operation,
     format_utilization,
 )
-from weaklink.harness.store.matrix_record import CellLabels, MatrixRecord, MatrixRun
+from weaklink.harness.results.matrix_record import CellLabels, MatrixRecord, MatrixRun
 
 MAX_DEFAULT_OPERATIONS = 3  # Of more, only the total and the slowest are shown.
 _PHASE_DESCRIPTIONS = {

@@ -16,6 +16,7 @@ from weaklink.harness.interfaces.checker import (
     Verdict,
     format_log_excerpts,
 )
+from weaklink.harness.recording.focus import find_stuck_time
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.page.transaction_graph import render_transaction_graph
 from weaklink.harness.report.proof_steps import (
@@ -29,7 +30,6 @@ from weaklink.harness.report.swimlanes import (
     get_return_time,
     select_counterexample_ops,
 )
-from weaklink.harness.store.recording_focus import find_stuck_time
 from weaklink.nemesis.recorded.episodes import describe_episode_at
 
 MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.

@@ -34,18 +34,18 @@ from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
-from weaklink.harness.store.campaign_stats import REVIEW_REASON, SavedRunSummary
-from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
-from weaklink.harness.store.job_status import JobStatus, load_session_status
-from weaklink.harness.store.matrix_record import PAGE_FILE, PLOT_FILE, load_matrices
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
+from weaklink.harness.results.file_ownership import INDEX_PAGE, check_replaceable
+from weaklink.harness.results.job_status import JobStatus, load_session_status
+from weaklink.harness.results.matrix_record import PAGE_FILE, PLOT_FILE, load_matrices
+from weaklink.harness.results.run_directory import (
     FAILURE_JSON_FILE,
     find_first_plot,
     safe_read_json,
     write_atomic,
 )
-from weaklink.harness.store.run_result import capitalize_sentence, first_clause
-from weaklink.harness.store.triage import (
+from weaklink.harness.results.run_result import capitalize_sentence, first_clause
+from weaklink.harness.results.triage import (
     ACCEPTED,
     ACTIVE_STATES,
     FOR_REVIEW,

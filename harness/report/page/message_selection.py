@@ -12,7 +12,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.store.message_log import LoggedMessage
+from weaklink.harness.recording.message_log import LoggedMessage
 
 MAX_MESSAGES = 60
 MAX_LANES = 16

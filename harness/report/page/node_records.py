@@ -12,25 +12,25 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.interfaces.checker import Anomaly
+from weaklink.harness.recording.message_log import MESSAGES_FILE, LoggedMessage, read_messages
+from weaklink.harness.recording.recording import (
+    RECORDING_FILE,
+    MessageOutcome,
+    MessageRecord,
+    Recording,
+    load_recording,
+)
 from weaklink.harness.report.page.message_selection import (
     ENVELOPE_FIELDS,
     is_client,
     select_messages,
 )
 from weaklink.harness.report.swimlanes import select_counterexample_ops
-from weaklink.harness.store.message_log import MESSAGES_FILE, LoggedMessage, read_messages
-from weaklink.harness.store.node_logs import (
+from weaklink.harness.results.node_logs import (
     LogLine,
     is_log_truncated,
     list_nodes_with_logs,
     read_node_log,
-)
-from weaklink.harness.store.recording import (
-    RECORDING_FILE,
-    MessageOutcome,
-    MessageRecord,
-    Recording,
-    load_recording,
 )
 
 

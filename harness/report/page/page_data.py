@@ -29,6 +29,7 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
 from weaklink.harness.interfaces.findings import Finding
+from weaklink.harness.recording.recording import Recording
 from weaklink.harness.report.page.anomaly_view import PageAnomaly
 from weaklink.harness.report.page.node_periods import (
     NodePeriod,
@@ -40,8 +41,7 @@ from weaklink.harness.report.page.node_periods import (
 from weaklink.harness.report.page.node_records import NodeRecords
 from weaklink.harness.report.palette import get_fault_color
 from weaklink.harness.report.swimlanes import build_marks, list_observations
-from weaklink.harness.store.node_logs import LogLine
-from weaklink.harness.store.recording import Recording
+from weaklink.harness.results.node_logs import LogLine
 from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events
 

@@ -18,6 +18,8 @@ from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.packages.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import dump_plan, format_hosts
+from weaklink.harness.recording.message_log import MESSAGES_FILE as MESSAGES
+from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import (
     ANOMALIES_DIR,
     ELEMENTS_PLOT,
@@ -55,10 +57,8 @@ from weaklink.harness.report.text.verdicts import (
     summarize_verdicts,
 )
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
-from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
-from weaklink.harness.store.recording import RECORDING_FILE
-from weaklink.harness.store.run_directory import safe_read_bytes, write_atomic
-from weaklink.harness.store.run_result import CheckOutcome, describe_outcome, primary_failures
+from weaklink.harness.results.run_directory import safe_read_bytes, write_atomic
+from weaklink.harness.results.run_result import CheckOutcome, describe_outcome, primary_failures
 from weaklink.nemesis.recorded.episodes import find_episodes
 
 PAGE_FILE = "report.html"

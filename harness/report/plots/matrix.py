@@ -22,7 +22,7 @@ from weaklink.harness.report.plots.figures import (
     use_plot_style,
     wrap_to_width,
 )
-from weaklink.harness.store.matrix_record import MatrixRun
+from weaklink.harness.results.matrix_record import MatrixRun
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -13,7 +13,7 @@ from markupsafe import escape
 
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.report.palette import MUTED_COLOR
-from weaklink.harness.store.run_directory import write_atomic
+from weaklink.harness.results.run_directory import write_atomic
 
 Point = tuple[float, float]
 _STYLE = "text { font-family: 'DejaVu Sans', Verdana, sans-serif } path { fill: none }"

@@ -15,7 +15,7 @@ from weaklink.harness.analysis.fault_traffic import (
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.run_evidence import Coverage, CoverageRow, FaultCount
+from weaklink.harness.results.run_evidence import Coverage, CoverageRow, FaultCount
 from weaklink.nemesis.recorded.episodes import (
     FailoverOutcome,
     RecordedEpisode,

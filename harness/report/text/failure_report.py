@@ -38,6 +38,7 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
@@ -69,11 +70,10 @@ from weaklink.harness.report.text.warnings import (
     describe_seeded_bugs,
     has_invariant_violation,
 )
-from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
-from weaklink.harness.store.node_logs import LogLine, read_all_logs, separate_stack_dumps
-from weaklink.harness.store.recording import Recording, ReplicaDivergence, load_recording
-from weaklink.harness.store.replay_result import ReplayResult
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
+from weaklink.harness.results.node_logs import LogLine, read_all_logs, separate_stack_dumps
+from weaklink.harness.results.replay_result import ReplayResult
+from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     FAILURE_JSON_FILE,
     FAILURE_REPORT_FILE,
@@ -84,8 +84,8 @@ from weaklink.harness.store.run_directory import (
     write_atomic,
     write_json,
 )
-from weaklink.harness.store.run_evidence import RunEvidence
-from weaklink.harness.store.run_result import (
+from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.run_result import (
     CheckOutcome,
     capitalize_sentence,
     describe_outcome,

@@ -10,8 +10,8 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_time
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.store.recorded_steps import truncate_list
-from weaklink.harness.store.recording import MessageOutcome, MessageRecord, Recording
+from weaklink.harness.recording.recorded_steps import truncate_list
+from weaklink.harness.recording.recording import MessageOutcome, MessageRecord, Recording
 
 MAX_SENDS = 5  # For one step.
 

@@ -12,7 +12,7 @@ from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.history.formatting import format_time, format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.report.palette import get_fault_color
-from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.harness.results.run_result import CheckOutcome
 from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.intervals import NemesisEvent, find_fault_intervals
 

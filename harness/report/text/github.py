@@ -20,9 +20,9 @@ from weaklink.harness.report.page.index_page import format_triage_title
 from weaklink.harness.report.text import failure_report
 from weaklink.harness.report.text.evidence import describe_gap_counts
 from weaklink.harness.report.text.markdown import escape_markdown, format_code_block
-from weaklink.harness.store.acceptance_history import AcceptanceStatus
-from weaklink.harness.store.job_status import JobStatus
-from weaklink.harness.store.triage import (
+from weaklink.harness.results.acceptance_history import AcceptanceStatus
+from weaklink.harness.results.job_status import JobStatus
+from weaklink.harness.results.triage import (
     ACTIVE_STATES,
     NEW,
     REGRESSED,

@@ -17,8 +17,8 @@ from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import describe_evidence
 from weaklink.harness.report.text.warnings import explain_outcome, order_failures_first
-from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.file_ownership import JUNIT_REPORT, check_replaceable
+from weaklink.harness.results.run_result import RunResult
 
 # Characters that XML 1.0 cannot represent, even when escaped.
 _INVALID_XML_CHARS = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.formatting import strip_control_chars
-from weaklink.harness.store.node_logs import LogLine
+from weaklink.harness.results.node_logs import LogLine
 
 MAX_LINES_BEFORE = 18
 MAX_LINES_AFTER = 6

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.crash_log_parser import DUMP_PROCESS
 from weaklink.harness.history.formatting import pluralize, strip_control_chars
-from weaklink.harness.store.node_logs import LogLine
+from weaklink.harness.results.node_logs import LogLine
 
 MAX_NODES = 3
 MAX_LINES = 100  # For each node.

@@ -19,7 +19,7 @@ from weaklink.harness.report.text.warnings import (
     has_invariant_violation,
     is_unknown_from_early_stop,
 )
-from weaklink.harness.store.run_result import (
+from weaklink.harness.results.run_result import (
     COMPLETENESS_CHECK,
     EVIDENCE_CHECK,
     CheckOutcome,

@@ -19,10 +19,10 @@ from weaklink.harness.interfaces.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan, list_package_names
+from weaklink.harness.results.run_result import EVIDENCE_CHECK
 from weaklink.harness.runner.building.driver_options import limits_bandwidth
 from weaklink.harness.runner.building.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.building.system_config import log_rules
-from weaklink.harness.store.run_result import EVIDENCE_CHECK
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, DataEffect, get_fault_type
 from weaklink.nemesis.validation.kinds import has_data_effect
 from weaklink.systems import STATE_MACHINE_SYSTEMS

@@ -13,10 +13,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import (
+    CheckOutcome,
+    failure_signatures,
+    select_new_failures,
+)
+from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.runner.building import seeded_bugs
 from weaklink.harness.runner.plans import plan_info
-from weaklink.harness.store.run_result import CheckOutcome, failure_signatures, select_new_failures
-from weaklink.harness.store.signature import FailureSignature
 
 
 def format_signature(plan: Plan, signature: FailureSignature) -> str:

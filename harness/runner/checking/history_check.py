@@ -60,7 +60,7 @@ from weaklink.harness.interfaces.checker import (
 )
 from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.interfaces.gaps import Gap
-from weaklink.harness.store import history_loader
+from weaklink.harness.results import history_loader
 
 T = TypeVar("T")
 
@@ -260,7 +260,7 @@ class HistoryCheck:
         )
         from weaklink.harness.report.page.run_page import PAGE_FILE, write_history_page
         from weaklink.harness.report.text.warnings import RenderErrorLog
-        from weaklink.harness.store.file_ownership import replacing_files
+        from weaklink.harness.results.file_ownership import replacing_files
         from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 
         directory = self.choose_plot_directory(plot_dir)

@@ -30,9 +30,26 @@ from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.packages.spec import InstalledPackage
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.text.evidence import collect_evidence
+from weaklink.harness.results.file_ownership import check_report_files
+from weaklink.harness.results.replay_result import ReplayResult
+from weaklink.harness.results.run_directory import (
+    PLAN_FILE,
+    StoredRun,
+    load_run,
+    load_saved_plan,
+    require_readable_format,
+)
+from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.run_result import (
+    EVIDENCE_CHECK,
+    CheckOutcome,
+    compare_all_with_expected,
+)
+from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.runner.building.assembler import create_assembler
 from weaklink.harness.runner.building.plan_builder import PlanBuilder, raise_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
@@ -46,23 +63,6 @@ from weaklink.harness.runner.reproduction.recording_hint import (
     is_safe_to_simulate,
 )
 from weaklink.harness.runner.reproduction.repro_command import format_replay_command
-from weaklink.harness.store.file_ownership import check_report_files
-from weaklink.harness.store.recording import RECORDING_FILE
-from weaklink.harness.store.replay_result import ReplayResult
-from weaklink.harness.store.run_directory import (
-    PLAN_FILE,
-    StoredRun,
-    load_run,
-    load_saved_plan,
-    require_readable_format,
-)
-from weaklink.harness.store.run_evidence import RunEvidence
-from weaklink.harness.store.run_result import (
-    EVIDENCE_CHECK,
-    CheckOutcome,
-    compare_all_with_expected,
-)
-from weaklink.harness.store.signature import FailureSignature
 from weaklink.systems import get_system_traits
 
 # The checks that apply to a finished run only if it has their verdicts.

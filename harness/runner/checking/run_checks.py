@@ -15,15 +15,15 @@ from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.gaps import Gap, GapCode
-from weaklink.harness.runner.checking import run_gaps
-from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.runner.driving import FinishedRun, has_forbidden_patterns
-from weaklink.harness.store.error_findings import (
+from weaklink.harness.results.error_findings import (
     error_to_finding,
     summarize_errors,
     violation_to_finding,
 )
-from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK
+from weaklink.harness.results.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK
+from weaklink.harness.runner.checking import run_gaps
+from weaklink.harness.runner.checking.check_suite import CheckSuite
+from weaklink.harness.runner.driving import FinishedRun, has_forbidden_patterns
 
 
 def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:

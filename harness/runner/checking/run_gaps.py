@@ -9,7 +9,7 @@ from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.warnings import describe_unparsed_reads, find_unparsed_reads
-from weaklink.harness.store.run_result import COMPLETENESS_CHECK
+from weaklink.harness.results.run_result import COMPLETENESS_CHECK
 from weaklink.nemesis.recorded.absent_nodes import find_unrestored_nodes
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.windows import FaultWindows

@@ -30,6 +30,17 @@ from weaklink.harness.report.text.warnings import (
     warn_uniform_failures,
     warn_weak_reads,
 )
+from weaklink.harness.results.run_result import (
+    EVIDENCE_CHECK,
+    CheckOutcome,
+    RunResult,
+    compare_all_with_expected,
+    failure_signatures,
+    format_headline,
+    get_accepted_reason,
+    get_main_remedy,
+    primary_failures,
+)
 from weaklink.harness.runner.checking import run_gaps
 from weaklink.harness.runner.checking.accepted_failures import (
     format_signature,
@@ -41,17 +52,6 @@ from weaklink.harness.runner.checking.trigger_hits import find_trigger_hits
 from weaklink.harness.runner.driving import FinishedRun, RunStart
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import (
-    EVIDENCE_CHECK,
-    CheckOutcome,
-    RunResult,
-    compare_all_with_expected,
-    failure_signatures,
-    format_headline,
-    get_accepted_reason,
-    get_main_remedy,
-    primary_failures,
-)
 from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.nemesis.recorded.overlaps import find_overlapping_faults

@@ -39,6 +39,9 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.drivers.live.platforms.ssh import code_archive
 from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory, unpack_archive
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.job_status import stamp_run
+from weaklink.harness.results.run_directory import create_unique_directory
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.system_config import effective_traits
 from weaklink.harness.runner.executors.process_pool import (
     EXIT_NEEDS_NEW_WORKER,
@@ -54,9 +57,6 @@ from weaklink.harness.runner.executors.remote_task import (
 )
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.reproduction.repro_command import executable_name
-from weaklink.harness.store.job_status import stamp_run
-from weaklink.harness.store.run_directory import create_unique_directory
-from weaklink.harness.store.run_result import RunResult
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -31,21 +31,21 @@ from weaklink.harness.packages.client_libraries import LibraryConflictError
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind, system_name
-from weaklink.harness.runner.reproduction.repro_command import format_report_command
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.error_findings import error_to_finding
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.error_findings import error_to_finding
+from weaklink.harness.results.run_directory import (
     create_run_directory,
     delete_run_directory,
     load_history,
     load_run,
     save_provisional_results,
 )
-from weaklink.harness.store.run_result import RunResult, format_error_headline
-from weaklink.harness.store.signature import FailureSignature
+from weaklink.harness.results.run_result import RunResult, format_error_headline
+from weaklink.harness.results.signature import FailureSignature
+from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind, system_name
+from weaklink.harness.runner.reproduction.repro_command import format_report_command
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 T = TypeVar("T")
 R = TypeVar("R")

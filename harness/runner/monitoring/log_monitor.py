@@ -26,7 +26,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, STUB_CALL_F, Op, observation
 from weaklink.harness.interfaces.driver import DriverCommand, InterpreterPort
 from weaklink.harness.plan.schema import LogRules
-from weaklink.harness.store.node_logs import (
+from weaklink.harness.results.node_logs import (
     NODE_LOG_FILE,
     LogGrowthTracker,
     LogLine,

@@ -23,7 +23,7 @@ from weaklink.harness.plan.parser import PlanDraft, PlanSource, expand_matrix, r
 from weaklink.harness.plan.schema import PROGRAM, Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride, list_top_level_keys
-from weaklink.harness.store.file_ownership import is_results_directory
+from weaklink.harness.results.file_ownership import is_results_directory
 from weaklink.systems import EXTERNAL_SYSTEMS, get_system_traits
 
 if TYPE_CHECKING:
@@ -430,7 +430,7 @@ def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
 
 def _find_newest_run(directory: Path) -> Path | None:
     """Return the newest run of a results directory, or of a plan's directory in one."""
-    from weaklink.harness.store.campaign_stats import load_run_summaries
+    from weaklink.harness.results.campaign_stats import load_run_summaries
 
     for results_dir in (directory, directory.parent):
         if is_results_directory(results_dir):

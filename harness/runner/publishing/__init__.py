@@ -1,6 +1,6 @@
 """Present finished runs: the index page, JUnit XML, GitHub and the browser.
 
-A command that is killed or skipped cannot report that. harness/store/job_status.py therefore marks
+A command that is killed or skipped cannot report that. harness/results/job_status.py therefore marks
 a command as unfinished before it starts, and stamps results with their workflow run. `weaklink
 github` checks both before it publishes anything. A shard leaves a record when it finishes, from
 which the missing shards follow.

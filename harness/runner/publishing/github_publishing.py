@@ -17,12 +17,12 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.report.text import github as text, junit
 from weaklink.harness.report.text.github import GitHubLinks
+from weaklink.harness.results import failure_db
+from weaklink.harness.results.job_status import JobStatus, load_job_status
+from weaklink.harness.results.run_directory import safe_read_bytes
+from weaklink.harness.results.triage import REGRESSED, FailureGroup, load_triage
 from weaklink.harness.runner.publishing.github_api import GitHubClient
 from weaklink.harness.runner.publishing.reports import note_skipped_runs, write_index
-from weaklink.harness.store import failure_db
-from weaklink.harness.store.job_status import JobStatus, load_job_status
-from weaklink.harness.store.run_directory import safe_read_bytes
-from weaklink.harness.store.triage import REGRESSED, FailureGroup, load_triage
 
 MAX_NEW_ISSUES = 5  # Per session, because one bug can have many signatures.
 MAX_ISSUE_PAGES = 20  # Limits the search of open issues.

@@ -15,9 +15,8 @@ from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.matrix.table import MatrixTable
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.store.campaign_stats import get_session_id
-from weaklink.harness.store.matrix_record import (
+from weaklink.harness.results.campaign_stats import get_session_id
+from weaklink.harness.results.matrix_record import (
     PAGE_FILE,
     MatrixRecord,
     MatrixRun,
@@ -26,8 +25,9 @@ from weaklink.harness.store.matrix_record import (
     load_matrix,
     save_matrix,
 )
-from weaklink.harness.store.run_directory import exclusive_lock, format_directory_name
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_directory import exclusive_lock, format_directory_name
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
 
 class MatrixResult(Struct, frozen=True):

@@ -14,13 +14,13 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.plan.migration import READABLE_FORMATS
 from weaklink.harness.report.page.index_page import format_triage_title
+from weaklink.harness.results import campaign_stats, failure_db, job_status, results_merge
+from weaklink.harness.results.file_ownership import check_results_directory
+from weaklink.harness.results.job_status import JobStatus, MergedJob
+from weaklink.harness.results.run_directory import read_file_format
+from weaklink.harness.results.triage import ACTIVE_STATES, TriageReport, load_triage
 from weaklink.harness.runner.publishing.matrices import MatrixResult, render_merged_matrices
 from weaklink.harness.runner.reproduction.repro_command import executable_name
-from weaklink.harness.store import campaign_stats, failure_db, job_status, results_merge
-from weaklink.harness.store.file_ownership import check_results_directory
-from weaklink.harness.store.job_status import JobStatus, MergedJob
-from weaklink.harness.store.run_directory import read_file_format
-from weaklink.harness.store.triage import ACTIVE_STATES, TriageReport, load_triage
 
 
 class MergeResult(Struct, frozen=True):

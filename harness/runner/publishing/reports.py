@@ -13,10 +13,9 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text import junit
-from weaklink.harness.runner.reproduction.repro_command import executable_name
-from weaklink.harness.store.campaign_stats import describe_skipped_runs, list_run_directories
-from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
-from weaklink.harness.store.job_status import (
+from weaklink.harness.results.campaign_stats import describe_skipped_runs, list_run_directories
+from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.results.job_status import (
     JobStatus,
     ShardedCommand,
     describe_unfinished_command,
@@ -25,7 +24,8 @@ from weaklink.harness.store.job_status import (
     record_unsaved_results,
     stamp_workflow_run,
 )
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.runner.reproduction.repro_command import executable_name
 
 
 @contextmanager

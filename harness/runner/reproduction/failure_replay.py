@@ -6,16 +6,16 @@ from weaklink.harness.base.errors import describe_exception
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
-from weaklink.harness.runner.checking.run_checks import start_checks
-from weaklink.harness.runner.driving import FinishedRun, RunStart, build_test, run_and_record
-from weaklink.harness.runner.executors.subprocess_run import run_timeout
-from weaklink.harness.store.replay_result import ReplayResult, ReplayStatus, find_first_difference
-from weaklink.harness.store.run_result import (
+from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus, find_first_difference
+from weaklink.harness.results.run_result import (
     RunResult,
     compare_all_with_expected,
     failure_signatures,
 )
+from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
+from weaklink.harness.runner.checking.run_checks import start_checks
+from weaklink.harness.runner.driving import FinishedRun, RunStart, build_test, run_and_record
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
 
 # A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
 _REPLAY_DEADLINE_FRACTION = 0.75

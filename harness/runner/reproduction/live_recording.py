@@ -13,10 +13,10 @@ from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.store.recorded_steps import ValueFormatter
-from weaklink.harness.store.recording_builder import build_recording, save_recording
-from weaklink.harness.store.recording_focus import RecordingFocus, choose_focus
-from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.harness.recording.builder import build_recording, save_recording
+from weaklink.harness.recording.focus import RecordingFocus, choose_focus
+from weaklink.harness.recording.recorded_steps import ValueFormatter
+from weaklink.harness.results.run_result import CheckOutcome
 
 
 def record_live_run(

@@ -12,19 +12,19 @@ from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.reproduction.repro_command import format_replay_command
-from weaklink.harness.store.replay_result import find_first_difference
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.replay_result import find_first_difference
+from weaklink.harness.results.run_directory import (
     HISTORY_FILE,
     load_results,
     read_run_format,
     require_readable_format,
     safe_read_bytes,
 )
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.reproduction.repro_command import format_replay_command
 
 
 class ReplaySetup(Struct, frozen=True):

@@ -19,18 +19,14 @@ from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver import DriverConfig, DriverStatus
 from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.harness.recording.builder import save_recording
+from weaklink.harness.recording.focus import RecordingFocus, choose_focus, choose_watched_focus
+from weaklink.harness.recording.recorded_steps import ValueFormatter
+from weaklink.harness.results.run_directory import HISTORY_FILE, StoredRun, safe_read_bytes
+from weaklink.harness.results.run_result import CheckOutcome, primary_failures
 from weaklink.harness.runner.building.build import build_plan
 from weaklink.harness.runner.driving import FinishedRun, OpRecorder, build_test, run_and_record
 from weaklink.harness.runner.reproduction.recording_hint import is_safe_to_simulate
-from weaklink.harness.store.recorded_steps import ValueFormatter
-from weaklink.harness.store.recording_builder import save_recording
-from weaklink.harness.store.recording_focus import (
-    RecordingFocus,
-    choose_focus,
-    choose_watched_focus,
-)
-from weaklink.harness.store.run_directory import HISTORY_FILE, StoredRun, safe_read_bytes
-from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
 
 def record_saved_run(

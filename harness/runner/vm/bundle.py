@@ -31,9 +31,9 @@ from weaklink.harness.base.sizes import format_size
 from weaklink.harness.drivers.vm.kernel_cache import CHANGES_DIRECTORY
 from weaklink.harness.drivers.vm.linux_source import LINUX_VERSION, UPSTREAM_URL
 from weaklink.harness.drivers.vm.recording import RECORDING_FILE, GuestRecording, decode_recording
-from weaklink.harness.store.campaign_stats import SESSION_ID_FILE
-from weaklink.harness.store.file_ownership import check_replaceable
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.campaign_stats import SESSION_ID_FILE
+from weaklink.harness.results.file_ownership import check_replaceable
+from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     DEFAULT_MAX_BYTES,
     HISTORY_FILE,

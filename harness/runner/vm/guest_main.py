@@ -23,10 +23,10 @@ from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverStatus
 from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.results.run_directory import RunDirectory
 from weaklink.harness.runner.building.build import assemble_test, load_built_plan
 from weaklink.harness.runner.driving import drive_and_record
 from weaklink.harness.runner.vm.outcome import GuestOutcome, LiveDriverResult
-from weaklink.harness.store.run_directory import RunDirectory
 
 PLAN_PATH = Path("/run/plan.yaml")
 STATISTICS_PATH = Path("/proc/weaklink-statistics")

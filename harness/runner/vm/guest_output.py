@@ -16,15 +16,15 @@ from weaklink.harness.drivers.vm.protocol import GuestMessage, MalformedMessageE
 from weaklink.harness.drivers.vm.recording import RECORDING_FILE
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
 from weaklink.harness.interfaces.driver import DriverStatus
-from weaklink.harness.runner.run_options import StatusCallback
-from weaklink.harness.runner.vm.outcome import GuestOutcome
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     HISTORY_FILE,
     PLAN_FILE,
     RESULTS_FILE,
     RunDirectory,
 )
+from weaklink.harness.runner.run_options import StatusCallback
+from weaklink.harness.runner.vm.outcome import GuestOutcome
 
 # These decide what a later command executes or concludes, so only the host writes them.
 _HOST_FILES = (PLAN_FILE, HISTORY_FILE, RESULTS_FILE, RECORDING_FILE, BUNDLE_FILE, RUN_LOG_FILE)

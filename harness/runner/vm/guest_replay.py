@@ -30,15 +30,8 @@ from weaklink.harness.drivers.vm.recording import (
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.plans.plan_loader import find_run_directory
-from weaklink.harness.runner.publishing.reports import write_index
-from weaklink.harness.runner.run_options import StatusCallback
-from weaklink.harness.runner.vm.bundle import Bundle, is_bundle_file, is_portable_run_file
-from weaklink.harness.runner.vm.guest_output import GuestOutput
-from weaklink.harness.runner.vm.guest_run import read_variables
-from weaklink.harness.runner.vm.packing import load_run_result, unpack_run
-from weaklink.harness.store.replay_result import find_first_difference
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.replay_result import find_first_difference
+from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     HISTORY_FILE,
     RESULTS_FILE,
@@ -47,7 +40,14 @@ from weaklink.harness.store.run_directory import (
     load_saved_plan,
     safe_read_bytes,
 )
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.runner.plans.plan_loader import find_run_directory
+from weaklink.harness.runner.publishing.reports import write_index
+from weaklink.harness.runner.run_options import StatusCallback
+from weaklink.harness.runner.vm.bundle import Bundle, is_bundle_file, is_portable_run_file
+from weaklink.harness.runner.vm.guest_output import GuestOutput
+from weaklink.harness.runner.vm.guest_run import read_variables
+from weaklink.harness.runner.vm.packing import load_run_result, unpack_run
 
 MAX_CHANGED_FILES_SHOWN = 3
 

@@ -38,10 +38,10 @@ from weaklink.harness.interfaces.driver import DriverResult, select_options
 from weaklink.harness.packages.installation import CHANNEL_VARIABLE
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.results.run_directory import RunDirectory
 from weaklink.harness.runner.driven_run import DrivenRun
 from weaklink.harness.runner.run_options import StatusCallback
 from weaklink.harness.runner.vm.guest_output import GuestOutput
-from weaklink.harness.store.run_directory import RunDirectory
 
 GUEST_MAIN = "weaklink.harness.runner.vm.guest_main"
 

@@ -27,6 +27,8 @@ from weaklink.harness.history.formatting import format_time, join_truncated
 from weaklink.harness.history.history import Call, History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.results.replay_result import HistoryDifference, find_first_difference
+from weaklink.harness.results.run_directory import load_history
 from weaklink.harness.runner.run_options import StatusCallback
 from weaklink.harness.runner.vm.guest_output import GuestOutput
 from weaklink.harness.runner.vm.guest_replay import (
@@ -37,8 +39,6 @@ from weaklink.harness.runner.vm.guest_replay import (
 from weaklink.harness.runner.vm.guest_run import read_variables
 from weaklink.harness.runner.vm.packing import load_run_result
 from weaklink.harness.runner.vm.stop_point import StopPoint, choose_stop_point
-from weaklink.harness.store.replay_result import HistoryDifference, find_first_difference
-from weaklink.harness.store.run_directory import load_history
 
 SESSION_MAIN = "weaklink.harness.drivers.vm.session.session_main"
 # The controller sends an event well within this time.

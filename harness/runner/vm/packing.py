@@ -26,22 +26,12 @@ from weaklink.harness.drivers.vm.recording import (
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.report.text.failure_report import replace_reproduce_command
-from weaklink.harness.runner.reproduction.repro_command import (
-    format_replay_command,
-    format_vm_run_command,
-)
-from weaklink.harness.runner.vm.bundle import (
-    Bundle,
-    creating_bundle,
-    make_bundle_error,
-    write_bundle,
-)
-from weaklink.harness.store.file_ownership import (
+from weaklink.harness.results.file_ownership import (
     RUN_DIRECTORY_NAME,
     check_results_directory,
     check_run_link,
 )
-from weaklink.harness.store.run_directory import (
+from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     RESULTS_FILE,
     create_unique_directory,
@@ -52,7 +42,17 @@ from weaklink.harness.store.run_directory import (
     update_symlink,
     write_json,
 )
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.runner.reproduction.repro_command import (
+    format_replay_command,
+    format_vm_run_command,
+)
+from weaklink.harness.runner.vm.bundle import (
+    Bundle,
+    creating_bundle,
+    make_bundle_error,
+    write_bundle,
+)
 
 MAX_CHANGED_FILES_SHOWN = 10
 

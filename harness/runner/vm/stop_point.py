@@ -12,7 +12,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.formatting import format_time
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+from weaklink.harness.results.run_result import CheckOutcome, primary_failures
 
 AT_ANOMALY = "anomaly"
 # A crash, for example, has the time at which the controller noticed it, which is a little later.

@@ -38,6 +38,7 @@ from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids, is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import DEFAULT_RATE, NO_THRESHOLDS, ComponentSpec, Plan
+from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import flatten_options
 from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
@@ -76,7 +77,6 @@ from weaklink.harness.search.random_plans.stalls import add_random_stalls
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults, is_reusable
 from weaklink.harness.search.random_plans.two_group_schedule import TwoGroupSchedule
-from weaklink.harness.store.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 

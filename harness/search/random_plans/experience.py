@@ -11,7 +11,7 @@ from weaklink.harness.analysis.file_kinds import FileKinds
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 MAX_SAMPLES = 50  # Only the latest count, because the load on the machine changes.
 

@@ -19,18 +19,18 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.report import write_results_index
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.recording import (
+from weaklink.harness.recording.builder import save_recording
+from weaklink.harness.recording.recording import (
     MessageOutcome,
     MessageRecord,
     Recording,
     StateRecord,
     StepRecord,
 )
-from weaklink.harness.store.recording_builder import save_recording
+from weaklink.harness.report import write_results_index
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 
 pytestmark = pytest.mark.xdist_group("viewer")
 

@@ -16,8 +16,8 @@ from tests.support.run_page import read_page_data, write_page
 from tests.support.seeds import Seeds
 from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.history.history import History
-from weaklink.harness.store.recording import MessageOutcome, Recording
-from weaklink.harness.store.recording_builder import save_recording
+from weaklink.harness.recording.builder import save_recording
+from weaklink.harness.recording.recording import MessageOutcome, Recording
 
 # Reads the geometry, and not the data behind it: an arrow belongs to the lanes that it touches.
 READ_DRAWING = """() => {

@@ -19,10 +19,10 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.events import RunFinished
-from weaklink.harness.store.triage import load_triage
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
 ONE_RUN = ["--max-time", "1ms", "--seed", "0", "--jobs", "1"]

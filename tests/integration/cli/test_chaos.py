@@ -18,12 +18,12 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
 from weaklink.harness.cli.main import main
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.triage import load_triage
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.executors.execution import error_result, run_catching_errors
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import campaign
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import load_triage
 
 PLAN = (
     "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 30\n"

@@ -19,13 +19,13 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.cli.main import main
+from weaklink.harness.results.matrix_record import load_matrices
+from weaklink.harness.results.triage import load_triage
 from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import RunFinished, SearchEvent, run_search
-from weaklink.harness.store.matrix_record import load_matrices
-from weaklink.harness.store.triage import load_triage
 
 pytest.importorskip("distributed", reason="pip install distributed")
 import psutil

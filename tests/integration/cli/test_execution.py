@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.harness.results.run_directory import create_run_directory
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.executors.execution import run_catching_errors
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_directory import create_run_directory
 
 
 @pytest.mark.parametrize("error", [RuntimeError, KeyboardInterrupt])

@@ -26,7 +26,7 @@ from markdown_it import MarkdownIt
 
 from tests.support.github_artifacts import copy_artifact, download_artifacts
 from tests.support.paths import ROOT
-from tests.unit.harness.store.test_triage import (
+from tests.unit.harness.results.test_triage import (
     FAILS_OFTEN,
     LOST,
     NEVER_FAILS,
@@ -40,9 +40,9 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.report.text import github as report
+from weaklink.harness.results.job_status import JobStatus, MergedJob, stamp_workflow_run
+from weaklink.harness.results.triage import load_triage
 from weaklink.harness.runner.publishing import github_api
-from weaklink.harness.store.job_status import JobStatus, MergedJob, stamp_workflow_run
-from weaklink.harness.store.triage import load_triage
 
 RESULTS = Path("results")
 SUMMARY = Path("summary.md")

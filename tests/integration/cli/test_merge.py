@@ -12,12 +12,12 @@ from typing import BinaryIO
 import pytest
 
 from tests.support.browser import Browser
-from tests.unit.harness.store.test_triage import LOST, PASS, STALE, write_campaign
+from tests.unit.harness.results.test_triage import LOST, PASS, STALE, write_campaign
 from weaklink.harness import report
 from weaklink.harness.cli.main import main
-from weaklink.harness.store.failure_db import load_failures, save_issue_link
-from weaklink.harness.store.job_status import stamp_workflow_run
-from weaklink.harness.store.triage import load_triage
+from weaklink.harness.results.failure_db import load_failures, save_issue_link
+from weaklink.harness.results.job_status import stamp_workflow_run
+from weaklink.harness.results.triage import load_triage
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
 FAILING = ("--set", "expect={linearizable: invalid}")

@@ -19,11 +19,11 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN,
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.migration import FORMAT_VERSION, read_plan_format
 from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.results import campaign_stats
+from weaklink.harness.results.matrix_record import load_matrices
+from weaklink.harness.results.run_directory import load_results
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.search.failures import load_examples
-from weaklink.harness.store import campaign_stats
-from weaklink.harness.store.matrix_record import load_matrices
-from weaklink.harness.store.run_directory import load_results
 
 RESULTS = Path("results")
 SIMULATED = ["append", "bank", "crash", "fuzz-fuzzed", "matrix", "stale", "zookeeper-lock"]
@@ -38,7 +38,7 @@ def _project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     monkeypatch.setenv("WEAKLINK_SESSION", "night")
     # Otherwise the age of the archive would matter.
-    monkeypatch.setattr("weaklink.harness.store.failure_db.prune_old_results", lambda *_: None)
+    monkeypatch.setattr("weaklink.harness.results.failure_db.prune_old_results", lambda *_: None)
     if not (ROOT / "apps").exists():  # The plans have the keys of application testing too.
         for plan in RESULTS.glob("*/*/*.yaml"):
             plan.write_text(re.sub(r"(?m)^(properties|observe): ..\n", "", plan.read_text()))

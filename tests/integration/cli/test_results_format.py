@@ -18,8 +18,8 @@ from tests.support.paths import DATA, ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.migration import FORMAT_VERSION
-from weaklink.harness.store.campaign_stats import load_tallies
-from weaklink.harness.store.triage import ONGOING, load_triage
+from weaklink.harness.results.campaign_stats import load_tallies
+from weaklink.harness.results.triage import ONGOING, load_triage
 
 Output = pytest.CaptureFixture[str]
 RESULTS = Path("results")

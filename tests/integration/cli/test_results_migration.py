@@ -20,12 +20,12 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.migration import FORMAT_VERSION, read_plan_format
 from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.results import campaign_stats
+from weaklink.harness.results.run_directory import load_results, load_saved_plan
+from weaklink.harness.results.run_result import failure_signatures
+from weaklink.harness.results.triage import load_triage
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.search.failures import load_examples
-from weaklink.harness.store import campaign_stats
-from weaklink.harness.store.run_directory import load_results, load_saved_plan
-from weaklink.harness.store.run_result import failure_signatures
-from weaklink.harness.store.triage import load_triage
 
 Output = pytest.CaptureFixture[str]
 RESULTS = Path("results")
@@ -48,7 +48,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     # Otherwise the age of the archive would matter.
-    monkeypatch.setattr("weaklink.harness.store.failure_db.prune_old_results", lambda *_: None)
+    monkeypatch.setattr("weaklink.harness.results.failure_db.prune_old_results", lambda *_: None)
     if not (ROOT / "apps").exists():  # The plans have the keys of application testing too.
         for plan in RESULTS.glob("*/*/*.yaml"):
             plan.write_text(re.sub(r"(?m)^(properties|observe): ..\n", "", plan.read_text()))

@@ -18,7 +18,7 @@ import pytest
 
 from weaklink.harness import report
 from weaklink.harness.cli.main import main
-from weaklink.harness.store.triage import load_triage
+from weaklink.harness.results.triage import load_triage
 
 SYSTEM_TEMPLATE = """
 from weaklink import plugin

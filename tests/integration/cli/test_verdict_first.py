@@ -60,7 +60,7 @@ def read_json(capsys: Output) -> Any:
 @pytest.mark.parametrize(
     "model, slow_function",
     [
-        ("cas-register", "weaklink.harness.store.history_loader.load"),
+        ("cas-register", "weaklink.harness.results.history_loader.load"),
         ("cas-register", "weaklink.checker.linearizability.checker.encode_history"),
         ("list-append", "weaklink.checker.transactions.checker.parse_transactions"),
         ("bounded-staleness", "weaklink.checker.bounded_staleness.encode_history"),
@@ -179,7 +179,7 @@ def check_after_setup(setup: str, *arguments: str) -> list[Any]:
 
 def test_small_file_that_is_stuck_in_a_c_function_does_not_affect_the_others() -> None:
     setup = (
-        "import itertools, weaklink.harness.store.history_loader as loader\n"
+        "import itertools, weaklink.harness.results.history_loader as loader\n"
         "load = loader.load\n"
         "loader.load = lambda path, **options: (\n"
         "    sum(itertools.repeat(0)) if path.name == 'stuck.jsonl' else load(path, **options))"

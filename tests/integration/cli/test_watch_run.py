@@ -15,10 +15,10 @@ from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.cli.commands import report
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.sim import tracer
+from weaklink.harness.recording.recording import load_recording
 from weaklink.harness.report.text.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
+from weaklink.harness.results.run_directory import write_json
 from weaklink.harness.runner.reproduction import recording_hint, sim_recording
-from weaklink.harness.store.recording import load_recording
-from weaklink.harness.store.run_directory import write_json
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

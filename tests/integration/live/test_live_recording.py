@@ -23,19 +23,19 @@ from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver import DriverConfig, DriverResult
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.reproduction import live_recording
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.node_logs import read_node_log
-from weaklink.harness.store.recording import (
+from weaklink.harness.recording.focus import choose_watched_focus
+from weaklink.harness.recording.recording import (
     MessageOutcome,
     MessageRecord,
     Recording,
     load_recording,
 )
-from weaklink.harness.store.recording_focus import choose_watched_focus
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.node_logs import read_node_log
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.reproduction import live_recording
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.nemesis.actions import (
     BumpClock,
     DropLinks,

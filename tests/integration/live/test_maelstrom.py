@@ -23,7 +23,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.drivers.live.programs.stdio_cluster import InFlightMessage, InMemoryFabric
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 from weaklink.nemesis.actions import DropLinks
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]

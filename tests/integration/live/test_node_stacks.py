@@ -23,10 +23,10 @@ from weaklink.harness.generator.script import tell_driver
 from weaklink.harness.interfaces.driver import DumpStacksCommand
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.report.text.stacks import condense_dump, select_stacks
+from weaklink.harness.results.node_logs import read_all_logs, separate_stack_dumps
 from weaklink.harness.runner.building.build import assemble_test
 from weaklink.harness.runner.monitoring.log_monitor import find_forbidden_lines
 from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
-from weaklink.harness.store.node_logs import read_all_logs, separate_stack_dumps
 from weaklink.nemesis.actions import KillNode, StartNode
 
 pytestmark = pytest.mark.linux

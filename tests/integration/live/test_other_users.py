@@ -22,7 +22,7 @@ from weaklink.harness.drivers.live.links.connections import FrameCodec
 from weaklink.harness.drivers.live.links.proxy_fabric import ProxyFabric
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.store.run_directory import RunDirectory
+from weaklink.harness.results.run_directory import RunDirectory
 from weaklink.systems.toy import ToyMessage, ToyRequest
 
 pytestmark = pytest.mark.live

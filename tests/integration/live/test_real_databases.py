@@ -16,7 +16,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 # These leave enough time to elect and observe a new leader on a busy machine.
 PARTITION = ComponentSpec("partition", {"targets": ["n3"], "at": "500ms", "duration": "6s"})

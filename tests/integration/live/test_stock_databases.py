@@ -20,10 +20,10 @@ from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
 from weaklink.harness.drivers.live.programs.launcher import RUN_AS_NOBODY_PREFIX
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 
 pytestmark = pytest.mark.real
 

@@ -14,11 +14,11 @@ from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
 # Covers each system and kind of fault. `make real` and the nightly workflow run all plans.

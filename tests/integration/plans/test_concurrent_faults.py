@@ -12,11 +12,11 @@ from tests.support.builders.quorum_store import STORE_SOURCE, make_quorum_store_
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.run_directory import load_run
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
 BASE_PLAN = {

@@ -15,13 +15,13 @@ from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.coverage_table import tabulate_episodes
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.episode_stage import MAX_PENDING_READS
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker.episodes import list_episode_excerpts
 from weaklink.harness.search.shrinker.failing_run import make_failing_run
-from weaklink.harness.store.run_result import RunResult
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, find_episodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.systems.raft.kv_store import KvReplica, RaftOptions, RaftStore

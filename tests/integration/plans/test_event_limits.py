@@ -17,11 +17,11 @@ from weaklink.harness.history.op import EVENT_LIMIT_F, Op
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.gaps import GapCode
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.election import RaftElection
 
 PARTITION = {"fault": "partition", "targets": "leader", "at": "1s", "duration": "1h"}

@@ -20,14 +20,14 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.interfaces.performance import RunPhase
+from weaklink.harness.results.matrix_record import MatrixRun
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.checking.run_performance import find_basis
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrink import shrink_saved_run
-from weaklink.harness.store.matrix_record import MatrixRun
-from weaklink.harness.store.run_result import RunResult
 
 PLAN = {"system": "craq", "workload": "register", "time_limit": "3s", "recovery_time": "1s"}
 SLOW = {"fault": "slow", "targets": "n2", "delay": "150ms", "clients": False, "at": "1500ms"}

@@ -11,10 +11,10 @@ import pytest
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.drivers.live.disks import io_errors
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("disk faults (databases)")]
 

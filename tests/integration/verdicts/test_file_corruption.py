@@ -9,9 +9,9 @@ import pytest
 
 from tests.support.builders.quorum_store import CORRUPTION, make_quorum_store_plan
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 
 
 @pytest.fixture(autouse=True)

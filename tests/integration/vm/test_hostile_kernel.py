@@ -19,8 +19,8 @@ from weaklink.harness.drivers.vm import launcher, machine, protocol
 from weaklink.harness.drivers.vm.inputs import RecordedFiles
 from weaklink.harness.drivers.vm.machine import GuestExit, GuestJob, run_guest
 from weaklink.harness.drivers.vm.protocol import GuestMessage, MessageKind, RequestKind
+from weaklink.harness.results.run_directory import RunDirectory
 from weaklink.harness.runner.vm.guest_output import GuestOutput
-from weaklink.harness.store.run_directory import RunDirectory
 
 pytestmark = pytest.mark.needs("driver: vm")
 

@@ -21,10 +21,10 @@ from weaklink.harness.interfaces.state_machine import (
     SetTimer,
 )
 from weaklink.harness.interfaces.workload import Workload
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 from weaklink.workloads.register import RegisterOptions, build_register_workload
 
 RESTART = {"fault": "kill", "targets": "n2", "at": "2s", "duration": "1s"}

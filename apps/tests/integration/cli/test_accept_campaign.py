@@ -14,7 +14,7 @@ from tests.integration.cli.test_accept_campaign import (
 from weaklink.apps.sweep.acceptance import load_accepted_findings
 from weaklink.apps.sweep.result import SweepState
 from weaklink.harness.cli.main import main
-from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.results.run_directory import write_json
 
 
 def test_sweep_and_campaign_keep_each_others_entries() -> None:

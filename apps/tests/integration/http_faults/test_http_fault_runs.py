@@ -13,7 +13,7 @@ import weaklink
 from weaklink.apps.intercept.request_faults import find_affected_requests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS
 from weaklink.harness.history.history import History, load_jsonl
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 SOURCE = Path(__file__).with_name("service.py").read_text()
 EFFECTS = [effect.value for effect in REPEATABLE_EFFECTS]

@@ -15,12 +15,12 @@ from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_directory import load_run
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.store.run_directory import load_run
-from weaklink.harness.store.run_result import RunResult
 
 STORE_SOURCE = """
 import os, socket, sys, time

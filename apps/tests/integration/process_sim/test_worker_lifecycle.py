@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_result import RunResult
 
 # The API answers 503 until a worker has registered.
 API = """

@@ -12,7 +12,7 @@ from weaklink.apps.sweep.acceptance import load_accepted_findings
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.report.text.github import select_active_groups
-from weaklink.harness.store.triage import load_triage
+from weaklink.harness.results.triage import load_triage
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

@@ -23,14 +23,14 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN,
 from weaklink.harness.cli.main import main
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.triage import load_triage
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import load_triage
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

@@ -20,9 +20,9 @@ from weaklink.apps.sweep.acceptance import AcceptedFindings, SweepScope, load_ac
 from weaklink.apps.sweep.effects.records import ChangeKind, DeviationKind, TableKey
 from weaklink.apps.sweep.result import CaseResult, SweepState
 from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.harness.results.run_directory import write_json
 from weaklink.harness.runner.plans.plan_loader import list_plans_in
 from weaklink.harness.search.accepted_file import save_accepted
-from weaklink.harness.store.run_directory import write_json
 
 AUDIT = missing("audit")
 KNOWN = make_result(AUDIT, missing("feed", 2), code="property-empty")

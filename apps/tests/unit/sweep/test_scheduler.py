@@ -33,7 +33,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_result import RunResult
 
 ORDER = RequestId("test", "POST /orders")
 REFUND = RequestId("test", "POST /refunds")

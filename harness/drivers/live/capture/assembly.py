@@ -43,11 +43,11 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import CompleteOp, NodeStateMachine
 from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids
-from weaklink.harness.store import recorded_steps
-from weaklink.harness.store.recorded_steps import RecordedMessage, RecordedStep, ValueFormatter
-from weaklink.harness.store.recording import MessageOutcome, StateRecord
-from weaklink.harness.store.recording_builder import RawRecording
-from weaklink.harness.store.recording_focus import RecordingFocus, TimeWindow, intersect_windows
+from weaklink.harness.recording import recorded_steps
+from weaklink.harness.recording.builder import RawRecording
+from weaklink.harness.recording.focus import RecordingFocus, TimeWindow, intersect_windows
+from weaklink.harness.recording.recorded_steps import RecordedMessage, RecordedStep, ValueFormatter
+from weaklink.harness.recording.recording import MessageOutcome, StateRecord
 from weaklink.nemesis.actions import CLIENTS
 
 MAX_WINDOW_STEPS = 3_000

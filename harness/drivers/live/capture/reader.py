@@ -20,7 +20,7 @@ from weaklink.harness.drivers.live.capture.writer import (
     STOP_REASONS,
     EventBody,
 )
-from weaklink.harness.store.recording_focus import TimeWindow
+from weaklink.harness.recording.focus import TimeWindow
 
 _EVENT_COLUMNS = np.dtype([("kind", "u1"), ("size", "u4"), ("time", "i8"), ("cause", "i8")])
 _decode_body = msgspec.msgpack.Decoder(EventBody).decode

@@ -18,7 +18,7 @@ from weaklink.harness.drivers.live.capture.reader import CapturedEvent
 from weaklink.harness.drivers.live.capture.writer import DISCARD, RECEIVE, SEND, START, TIMER
 from weaklink.harness.interfaces.state_machine import Effect, NodeStateMachine, Send
 from weaklink.harness.interfaces.system import StateMachineSystem
-from weaklink.harness.store.recording_focus import TimeWindow
+from weaklink.harness.recording.focus import TimeWindow
 
 
 class ReplayMismatchError(Exception):

@@ -37,7 +37,7 @@ from weaklink.harness.drivers.live.platforms.host import HostGroup, ProcessHandl
 from weaklink.harness.drivers.live.processes import libc, process_tree
 from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import Op
-from weaklink.harness.store.file_events import FileEvent, write_file_events
+from weaklink.harness.results.file_events import FileEvent, write_file_events
 from weaklink.nemesis.actions import (
     Action,
     DropLinks,

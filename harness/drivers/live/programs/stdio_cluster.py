@@ -35,7 +35,7 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.stdio_node import MessageBody, StdioMessage, StdioSystem
-from weaklink.harness.store.message_log import MessageLogWriter
+from weaklink.harness.recording.message_log import MessageLogWriter
 from weaklink.nemesis.actions import (
     CLIENTS,
     ActionResult,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.cli.main import main
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 LONG_FORK = """[{:type :invoke, :f :read, :value [[:r 0 nil] [:r 1 nil] [:r 2 nil]]},
 {:type :ok, :f :read, :value [[:r 0 1] [:r 1 1] [:r 2 nil]]},

@@ -13,7 +13,7 @@ from weaklink.checker.selection import build_checker
 from weaklink.harness.cli.commands.check import parse_check_options
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.findings import Finding
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 VALID = "valid"
 INVALID = "invalid"

@@ -24,7 +24,7 @@ from weaklink.checker.transactions.micro_ops import parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.checker.transactions.solver import check_level
 from weaklink.harness.history.history import History
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 EXAMPLES = {  # Each has its own keys.
     "G0": ("aa1 ab1", "aa2 ab2", "ra12 rb21"),

@@ -17,7 +17,7 @@ from weaklink.checker.transactions.micro_ops import parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.checker.transactions.solver import check_level
 from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 RECORDED_DIR = ROOT.parent / "shared/histories/txn"
 LONG_HISTORIES = ("dgraph-bad.jsonl", "polysi-1k.jsonl")

@@ -20,7 +20,7 @@ from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.harness.history import history as history_module
 from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.values import value_key
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 INTEGER_KEYS = {"x": 0, "y": -7, "z": 10**17}
 

@@ -21,7 +21,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 RECORDED_HISTORY = ROOT.parent / "shared/histories/txn/cockroach-or-galera-si-only-2.jsonl"
 

@@ -18,7 +18,7 @@ from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INVOKE, WATCH, Op
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 OMITTED_FIELD_CASES: dict[str, tuple[tuple[str, ...], float]] = {
     "no sessions": (("session", "seq"), 1),

@@ -12,7 +12,7 @@ from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.drivers.live.platforms.host_files import inspect_log
-from weaklink.harness.store.error_findings import error_to_finding
+from weaklink.harness.results.error_findings import error_to_finding
 
 GO = "\ngoroutine 7 [running]:\nmain.(*T).g(0x1)\n\t/a/main.go:19 +0x1d\n" * 60
 JAVA = "\tat a.B.f(B.java:1)\n" * 25

@@ -24,7 +24,7 @@ from weaklink.harness.history.history import (
 from weaklink.harness.history.integer_encoding import ABSENT, NULL
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, WATCH, Op
 from weaklink.harness.importers.import_assumptions import describe_assumptions
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 BOUNDARY_INTEGERS = (
     0,

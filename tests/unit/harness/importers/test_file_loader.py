@@ -15,7 +15,7 @@ from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import Op
 from weaklink.harness.importers.edn import dump_edn, format_edn
 from weaklink.harness.importers.import_assumptions import describe_assumptions
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 JEPSEN_LOG = """INFO  jepsen.util - 4\t:invoke\t:cas\t[1 2]
 INFO  jepsen.core - something else happened

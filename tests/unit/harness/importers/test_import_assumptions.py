@@ -10,7 +10,7 @@ from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.importers.import_assumptions import describe_assumptions
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 
 def make_history(*rows: tuple[int, int, str, str, object]) -> History:

@@ -10,7 +10,7 @@ import pytest
 from weaklink import check
 from weaklink.checker.properties import OTHER_CHECKERS
 from weaklink.harness.cli.main import main
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 VALID = 0

@@ -14,7 +14,7 @@ from weaklink import check
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 HISTORIES_DIR = DATA / "histories"
 CSV_HEADER = "client,op,value,start,end,status\n"

@@ -8,7 +8,7 @@ import pytest
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.base.json_errors import describe_lone_surrogate
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 
 @pytest.mark.parametrize("template", ["{}\n", "{}", "[{}]"])

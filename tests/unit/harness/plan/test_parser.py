@@ -22,8 +22,8 @@ from weaklink.harness.plan.schema import (
     dump_plan,
     list_package_names,
 )
+from weaklink.harness.results.history_loader import load as load_history
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.store.history_loader import load as load_history
 
 BUNDLED_PLANS = bundled_system_plans()
 MINIMAL_PLAN = "system: craq\nworkload: register\n"

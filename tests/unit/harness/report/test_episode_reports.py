@@ -25,7 +25,7 @@ from weaklink.harness.report.text.coverage_table import (
     format_coverage,
     tabulate_episodes,
 )
-from weaklink.harness.store.run_evidence import Coverage, CoverageRow
+from weaklink.harness.results.run_evidence import Coverage, CoverageRow
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, describe_episode_at
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 

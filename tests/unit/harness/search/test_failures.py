@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.results.run_directory import SHRUNK_PLAN_FILE
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.triage import FAILURES_FILE
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
 from weaklink.harness.search.shrink import ShrinkResult
-from weaklink.harness.store.run_directory import SHRUNK_PLAN_FILE
-from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import FAILURES_FILE
 
 PLAN = load_plan({"name": "one", "system": "toy", "workload": "register"})
 LOST = "toy: linearizable: a write is lost"

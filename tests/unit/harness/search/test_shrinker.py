@@ -22,6 +22,9 @@ from weaklink.harness.history.op import invoke
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.results.run_directory import load_run
+from weaklink.harness.results.run_result import failure_signatures
+from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import omit_settings
@@ -34,9 +37,6 @@ from weaklink.harness.search.shrinker import shrink_run
 from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrinker.explicit_ops import make_ops_explicit
 from weaklink.harness.search.shrinker.failing_run import FailingRun
-from weaklink.harness.store.run_directory import load_run
-from weaklink.harness.store.run_result import failure_signatures
-from weaklink.harness.store.signature import FailureSignature
 
 FAULTS = [
     {

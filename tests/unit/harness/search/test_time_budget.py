@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.time_budget import CampaignBudget
-from weaklink.harness.store.run_result import RunResult
 
 LIVE_RUN = RunResult(
     plan="store",

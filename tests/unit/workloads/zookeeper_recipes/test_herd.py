@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.harness.results.run_result import CheckOutcome
 from weaklink.workloads.zookeeper_recipes.lock import HerdOptions, herd
 
 

@@ -15,7 +15,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke, ok
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.findings import BaseFindingCode
-from weaklink.harness.store.node_logs import LogLine
+from weaklink.harness.results.node_logs import LogLine
 
 ORDERS = range(1, 31)
 END = 1_000

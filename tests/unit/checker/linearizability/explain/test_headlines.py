@@ -14,7 +14,7 @@ from weaklink.checker.properties import WORKLOAD_CHECKERS
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected, format_headline
+from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected, format_headline
 
 
 def check_invalid(model: str, *parts: list[Any]) -> CheckResult:

@@ -23,7 +23,7 @@ from weaklink.checker.linearizability.explain.story import StoryFinder
 from weaklink.checker.models.base import Model
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import PartialLinearization, Verdict
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 
 def partial_linearizations(history: History, model: Any) -> tuple[PartialLinearization, ...]:

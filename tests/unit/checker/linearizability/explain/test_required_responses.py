@@ -38,7 +38,7 @@ from weaklink.harness.interfaces.checker import Anomaly, Verdict
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.ascii_timeline import _to_ascii, format_timeline
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 IRRELEVANT_RESPONSE_NOTE = "its result does not matter"
 

@@ -24,7 +24,7 @@ from weaklink.checker.linearizability.search.stack_dag import EMPTY_STACK, Stack
 from weaklink.checker.models.base import UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 
 HISTORIES_DIR = DATA / "histories"
 HARD_CASES = {

@@ -21,19 +21,19 @@ from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.state_machine import Persist, ReportState, Send
 from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import run, saving
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.reproduction import sim_recording
-from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store import recording_builder
-from weaklink.harness.store.recorded_steps import MAX_STRING_WIDTH
-from weaklink.harness.store.recording import (
+from weaklink.harness.recording import builder as recording_builder
+from weaklink.harness.recording.focus import is_in_windows
+from weaklink.harness.recording.recorded_steps import MAX_STRING_WIDTH
+from weaklink.harness.recording.recording import (
     RECORDING_FILE,
     MessageOutcome,
     Recording,
     load_recording,
 )
-from weaklink.harness.store.recording_focus import is_in_windows
+from weaklink.harness.runner import run, saving
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.reproduction import sim_recording
+from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems.raft.kv_state_machine import Put
 from weaklink.systems.raft.kv_store import KvReplica, RaftStore
 from weaklink.systems.raft.node import RaftNode

@@ -12,12 +12,12 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.drivers.sim.tracer import sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.recording.recording import load_recording
 from weaklink.harness.report.text.failure_steps import ReportedStep, describe_ranked_steps
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner import run, saving
 from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.recording import load_recording
-from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.kv_state_machine import KvStateMachine
 from weaklink.systems.raft.node import RaftNode
 

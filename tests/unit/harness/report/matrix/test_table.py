@@ -23,7 +23,7 @@ from weaklink.harness.report.matrix.files import format_matrix_csv
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.plots.matrix import draw_matrix
 from weaklink.harness.report.text.performance import summarize_performance
-from weaklink.harness.store.matrix_record import MatrixRecord, MatrixRun, PlannedCell
+from weaklink.harness.results.matrix_record import MatrixRecord, MatrixRun, PlannedCell
 
 STARTED = datetime(2030, 1, 1, tzinfo=UTC)
 UNSERVED = OperationFigures(timeouts=50)

@@ -15,9 +15,9 @@ from PIL import Image
 from tests.support.browser import Browser
 from weaklink.harness import report
 from weaklink.harness.plan.migration import FORMAT_VERSION
-from weaklink.harness.store.campaign_stats import REVIEW_REASON, RunTally, SavedRunSummary
-from weaklink.harness.store.job_status import JobStatus, MergedJob
-from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.results.campaign_stats import REVIEW_REASON, RunTally, SavedRunSummary
+from weaklink.harness.results.job_status import JobStatus, MergedJob
+from weaklink.harness.results.run_directory import write_json
 
 
 def write_run(root: Path, plan: str, started: str, **overrides: Any) -> Path:

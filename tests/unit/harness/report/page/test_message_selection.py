@@ -12,10 +12,10 @@ from msgspec import json
 from tests.support.builders.anomalies import AnomalyBuilder
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.recording import message_log
+from weaklink.harness.recording.message_log import MESSAGES_FILE, MessageLogWriter, read_messages
 from weaklink.harness.report.page.message_selection import select_messages
 from weaklink.harness.report.swimlanes import index_calls
-from weaklink.harness.store import message_log
-from weaklink.harness.store.message_log import MESSAGES_FILE, MessageLogWriter, read_messages
 
 
 def write_message_log(

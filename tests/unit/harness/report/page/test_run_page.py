@@ -21,14 +21,14 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import CLIENT_DIED, INFO, NEMESIS, WATCH, Op
 from weaklink.harness.interfaces.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.interfaces.findings import Finding
+from weaklink.harness.recording.builder import MAX_RECORDING_BYTES
+from weaklink.harness.recording.message_log import MessageLogWriter
+from weaklink.harness.recording.recording import MessageOutcome
 from weaklink.harness.report.page import page_data
 from weaklink.harness.report.page.anomaly_view import choose_linearization_points
 from weaklink.harness.report.page.node_periods import find_node_periods
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary
-from weaklink.harness.store.message_log import MessageLogWriter
-from weaklink.harness.store.recording import MessageOutcome
-from weaklink.harness.store.recording_builder import MAX_RECORDING_BYTES
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 

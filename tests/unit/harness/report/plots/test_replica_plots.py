@@ -26,7 +26,7 @@ from weaklink.harness.report.plots.replicas import (
     sort_elements_by_replica,
 )
 from weaklink.harness.report.text.warnings import RenderErrorLog
-from weaklink.harness.store.run_directory import find_first_plot
+from weaklink.harness.results.run_directory import find_first_plot
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 LOSS_FIRST: list[Checker] = [LostWritesChecker(), ConvergenceChecker()]

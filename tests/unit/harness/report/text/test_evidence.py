@@ -18,12 +18,12 @@ from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
 from weaklink.harness.report.text.evidence import collect_evidence, describe_faults
 from weaklink.harness.report.text.junit import write_junit_xml
+from weaklink.harness.results.run_evidence import FaultCount
+from weaklink.harness.results.run_result import compare_all_with_expected
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_evidence import FaultCount
-from weaklink.harness.store.run_result import compare_all_with_expected
 
 PLAN = Plan("plain", ComponentSpec("raft"), ComponentSpec("set"), nemesis=(ComponentSpec("kill"),))
 CHECKS: dict[str, dict[str, Any]] = {

@@ -31,11 +31,11 @@ from weaklink.harness.report.text.failure_report import (
     ReportedNodeState,
     ShrinkSummary,
 )
+from weaklink.harness.results.run_result import compare_with_expected
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.search.shrinker import describe_removals
-from weaklink.harness.store.run_result import compare_with_expected
 
 PLAN = Plan(
     "stale",

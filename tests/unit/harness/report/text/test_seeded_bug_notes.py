@@ -5,8 +5,8 @@ from __future__ import annotations
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
+from weaklink.harness.results.run_result import CheckOutcome
 from weaklink.harness.runner.plans.plan_info import describe_system
-from weaklink.harness.store.run_result import CheckOutcome
 
 
 def make_plan(bug: str = "", workload_bug: str = "") -> Plan:

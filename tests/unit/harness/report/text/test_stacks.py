@@ -13,7 +13,7 @@ from weaklink.harness.base.crash_log_parser import (
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.report.text.log_selection import select_outage_lines
 from weaklink.harness.report.text.stacks import condense_dump
-from weaklink.harness.store.node_logs import LogLine, separate_stack_dumps
+from weaklink.harness.results.node_logs import LogLine, separate_stack_dumps
 
 GO_PANIC = "panic: lost\n\ngoroutine 7 [running]:\nmain.apply()\n\tmain.go:9 +0x1d"
 JAVA_EXCEPTION = (

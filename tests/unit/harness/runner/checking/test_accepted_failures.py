@@ -9,17 +9,17 @@ import pytest
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.results.run_result import (
+    CheckOutcome,
+    compare_with_expected,
+    get_accepted_reason,
+)
 from weaklink.harness.runner.checking.accepted_failures import (
     list_new_signatures,
     mark_accepted_checks,
     put_new_finding_first,
 )
 from weaklink.harness.runner.checking.run_summary import run_signature
-from weaklink.harness.store.run_result import (
-    CheckOutcome,
-    compare_with_expected,
-    get_accepted_reason,
-)
 
 PLAN = Plan(name="plan", system=ComponentSpec("toy"), workload=ComponentSpec("register"))
 CHECKS = ("invariants", "linearizable", "convergence")

@@ -15,13 +15,13 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.cli.summary import format_run_summary
+from weaklink.harness.results.replay_result import ReplayStatus, find_first_difference
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner import driving, run
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.checking import run_summary
 from weaklink.harness.runner.reproduction import failure_replay
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.replay_result import ReplayStatus, find_first_difference
-from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.node import RaftNode
 
 PLAN = {"system": "raft", "workload": "register", "time_limit": "1s", "recovery_time": "0s"}

@@ -32,12 +32,12 @@ from weaklink.harness.drivers.vm.recording import (
 )
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.results.run_directory import create_run_directory, load_saved_plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.vm import bundle as bundle_module
 from weaklink.harness.runner.vm.bundle import Bundle
 from weaklink.harness.runner.vm.guest_replay import describe_changed_inputs, open_recorded_run
 from weaklink.harness.runner.vm.packing import load_run_result, pack_run
-from weaklink.harness.store.run_directory import create_run_directory, load_saved_plan
-from weaklink.harness.store.run_result import RunResult
 
 STARTED = datetime(2027, 1, 2, 3, 4, 5, tzinfo=UTC)
 RECORDING_MEMBER = f"run/{RECORDING_FILE}"

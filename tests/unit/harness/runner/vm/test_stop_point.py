@@ -13,9 +13,9 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.findings import Finding
+from weaklink.harness.results.run_result import CheckOutcome
 from weaklink.harness.runner.vm.guest_stop import compare_until
 from weaklink.harness.runner.vm.stop_point import StopPoint, choose_stop_point
-from weaklink.harness.store.run_result import CheckOutcome
 
 OPS = [
     Op(0, 1 * SECOND, 0, "invoke", "write", 1, node="n1"),

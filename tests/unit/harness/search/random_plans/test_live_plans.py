@@ -21,6 +21,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalCapabilities, ExternalSystem
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.executors.execution import as_run_result
@@ -33,7 +34,6 @@ from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Exper
 from weaklink.harness.search.random_plans.live_schedule import LiveSchedule
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
 from weaklink.harness.search.random_plans.tolerated_faults import list_maintenance_tasks
-from weaklink.harness.store.run_result import RunResult
 from weaklink.nemesis.catalog import STANDARD_FAULTS
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 

@@ -1,0 +1,576 @@
+"""Statistics of the runs in a results directory, grouped into test sessions.
+
+A single run is counted from its directory. A campaign deletes most of its run directories, so it
+saves a tally in results/sessions/ instead. Each campaign writes a separate file, so the results of
+shards can be merged by copying.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta, Struct, ValidationError, convert
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage, merge_coverage
+from weaklink.harness.analysis.time_use import TimeUse
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.plan.migration import (
+    FORMAT_VERSION,
+    OLDEST_FORMAT,
+    READABLE_FORMATS,
+    reject_newer_format,
+)
+from weaklink.harness.results.run_directory import (
+    HISTORY_FILE,
+    PLAN_FILE,
+    RESULTS_FILE,
+    read_file_format,
+    read_run_format,
+    safe_read_json,
+)
+from weaklink.harness.results.run_result import CheckOutcome, RunResult, failure_signatures
+
+TALLIES_DIRECTORY = "sessions"
+FUZZ_PLAN_PREFIX = "fuzz-"  # A generated plan has its base plan's name after this.
+REVIEW_REASON = "listed for review, because it shows no harm"
+SESSION_ID_FILE = "session-id"  # In the directory of a run, if its session has an ID.
+UNFINISHED = -1  # The exit code of a run that has no results.
+
+SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
+MAX_SESSION_LENGTH = timedelta(hours=20)  # A single campaign may exceed this.
+# See _is_in_earlier_session.
+MIN_LOOPED_CAMPAIGN_LENGTH = timedelta(minutes=10)
+MAX_LOOP_GAP = timedelta(minutes=1)
+
+AwareDatetime = Annotated[datetime, Meta(tz=True)]
+RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
+
+_OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
+_RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
+
+
+class _SavedEvidence(Struct, frozen=True):
+    gaps: tuple[Gap, ...] = ()
+
+
+class _SavedCheck(Struct, frozen=True):
+    verdict: str = ""
+    message: str | None = None
+    summary: str = ""
+
+
+class _SavedOutcomes(Struct):
+    results: dict[str, CheckOutcome]
+
+
+class SavedRunSummary(Struct):
+    """The main fields of a saved run's results.json.
+
+    The last four fields are set on loading: the run's directory relative to the results directory,
+    its start time, the error if results.json could not be read, and the ID of its session.
+    """
+
+    plan: str = ""
+    title: str = ""
+    started: str = ""
+    seed: int | str = ""
+    driver: str = ""
+    duration_s: Annotated[float, Meta(ge=0, le=1e8)] = 0.0
+    ops: int = 0
+    exit_code: int = UNFINISHED
+    reproduce: str = ""
+    signature: str = ""
+    summary: str = ""
+    remedy: str = ""
+    accepted_reason: str = ""
+    results: dict[str, _SavedCheck] = {}
+    evidence: _SavedEvidence = _SavedEvidence()
+    assertion_coverage: dict[str, AssertionCoverage] = {}
+    cell: dict[str, str] = {}
+    directory: str = ""
+    start_time: datetime = datetime.min
+    read_error: str = ""
+    session_id: str = ""
+
+
+class FailureStats(Struct, omit_defaults=True):
+    """The occurrences of one failure in a campaign or session.
+
+    `runs` is the total, and `configurations` counts runs by configuration (see
+    `describe_configuration`). `first` and `last` are the start times of the first and last run. The
+    other fields describe the best example. Its directory is relative to the results directory, or
+    "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence,
+    or the search has given `REVIEW_REASON`. `plans` counts all runs by the name of their plan, and
+    `accepted_plans` only the accepted ones.
+    """
+
+    runs: RunCount
+    configurations: dict[str, RunCount]
+    first: AwareDatetime
+    last: AwareDatetime
+    exit_code: int
+    summary: str
+    reproduce: str
+    directory: str = ""
+    remedy: str = ""
+    accepted_reason: str = ""
+    is_deterministic: bool = False
+    plans: dict[str, RunCount] = {}
+    accepted_plans: dict[str, RunCount] = {}
+
+    @property
+    def is_for_review(self) -> bool:
+        """Whether the search tolerates the failure, although the user has not accepted it."""
+        return self.accepted_reason == REVIEW_REASON
+
+
+class PlanFileTally(Struct, omit_defaults=True):
+    """The runs that were derived from one plan file, and the failures that it accepts.
+
+    Retries of saved examples are not counted, but one that fails creates the key in `failed`.
+
+    Attributes:
+        reasons: The reason of each entry in the file of accepted failures, by signature.
+        obsolete: Those of `reasons` that were obsolete before these runs. They thus stay obsolete
+            when the earlier tallies are deleted.
+        passed: The number of passing runs of each configuration.
+        failed: The number of runs with each finding, by its signature and their configuration.
+    """
+
+    reasons: dict[str, str] = {}
+    obsolete: dict[str, str] = {}
+    passed: dict[str, RunCount] = {}
+    failed: dict[str, dict[str, RunCount]] = {}
+
+    def add(self, later: PlanFileTally) -> None:
+        """Add the runs of a later tally, whose entries replace the earlier ones."""
+        self.reasons = later.reasons
+        self.obsolete = later.obsolete
+        self.passed = _add_counts(self.passed, later.passed)
+        for signature, counts in later.failed.items():
+            self.failed[signature] = _add_counts(self.failed.get(signature, {}), counts)
+
+
+class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
+    """The results of a campaign, a single run or a session.
+
+    Attributes:
+        exit_codes: The number of runs with each exit code.
+        passed: The number of passing runs of each configuration.
+        failures: The occurrences of each failure signature.
+        retried: The exit codes of reruns of saved examples, by their original signature.
+        campaigns: Each campaign's command and shard, such as "chaos 2/4".
+        directories: The run directories that the campaign kept.
+        assertion_coverage: The combined coverage of each of the nodes' assertions.
+        gaps: The number of runs with each kind of gap, whether or not it was accepted.
+        search_gaps: The gaps of each search as a whole, by its name and shard.
+        untested: The lines that say what each search left out, with the same keys.
+        unaccepted: The signatures that `weaklink accept` can add to each file of accepted failures.
+            Every plan that ran has an entry, or one for each cell of its matrix.
+        plan_exit_codes: The number of runs with each exit code, by the name of the plan.
+        plan_files: What decides whether an acceptance is obsolete, by the keys of `unaccepted`.
+        session_id: What `get_session_id` returned during these runs.
+        time_use: Where a live campaign's wall time went. A session has none.
+    """
+
+    started: AwareDatetime
+    ended: AwareDatetime
+    exit_codes: dict[int, RunCount] = {}
+    passed: dict[str, RunCount] = {}
+    failures: dict[str, FailureStats] = {}
+    retried: dict[str, list[int]] = {}
+    campaigns: list[str] = []
+    directories: list[str] = []
+    assertion_coverage: dict[str, AssertionCoverage] = {}
+    gaps: dict[str, RunCount] = {}
+    search_gaps: dict[str, list[Gap]] = {}
+    untested: dict[str, list[str]] = {}
+    unaccepted: dict[str, set[str]] = {}
+    plan_exit_codes: dict[str, dict[int, RunCount]] = {}
+    plan_files: dict[str, PlanFileTally] = {}
+    session_id: str = ""
+    time_use: TimeUse | None = None
+
+    def add_run(
+        self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
+    ) -> None:
+        """Add one run's exit code, assertion coverage and failure to these statistics.
+
+        `signature` is the string that identifies its failure, or "" if it had none.
+
+        `directory` is the run's directory relative to the results directory, or "" if it was not
+        kept.
+        """
+        self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
+        self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
+        self.count_plan_runs(run.plan, run.exit_code, 1)
+        merge_coverage(self.assertion_coverage, run.assertion_coverage)
+        for code in {str(gap.code) for gap in run.evidence.gaps}:
+            self.gaps[code] = self.gaps.get(code, 0) + 1
+        configurations = (
+            {} if is_replay_command(run.reproduce) else {describe_configuration(run): 1}
+        )
+        for name in configurations:
+            self.passed.setdefault(name, 0)  # The entry also shows that the configuration ran.
+            if run.exit_code == EXIT_OK:
+                self.passed[name] += 1
+        if signature:
+            stats = FailureStats(
+                runs=1,
+                configurations=configurations,
+                first=start_time,
+                last=start_time,
+                exit_code=run.exit_code,
+                summary=run.summary,
+                reproduce=run.reproduce,
+                directory=directory,
+                remedy=run.remedy,
+                accepted_reason=run.accepted_reason,
+                is_deterministic=is_deterministic(run),
+                plans={run.plan: 1},
+                accepted_plans={run.plan: 1} if run.accepted_reason else {},
+            )
+            self._add_failure_stats(signature, stats)
+
+    def count_plan_runs(self, plan: str, exit_code: int, runs: int) -> None:
+        """Add `runs` to the number of runs of a plan that ended with `exit_code`."""
+        counts = self.plan_exit_codes.setdefault(plan, {})
+        counts[exit_code] = counts.get(exit_code, 0) + runs
+
+    def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
+        """Add `stats` to the statistics of the failure that `signature` identifies."""
+        # The earlier run remains the example, because it is the one that a campaign plots.
+        self.failures[signature] = (
+            _merge_failure_stats(self.failures[signature], stats)
+            if signature in self.failures
+            else stats
+        )
+
+
+def get_session_id() -> str:
+    """Return the ID that all jobs and attempts of this CI run share, or "" if there is none."""
+    return os.environ.get("WEAKLINK_SESSION") or os.environ.get("GITHUB_RUN_ID", "")
+
+
+def describe_configuration(run: RunResult | SavedRunSummary) -> str:
+    """Return a string that identifies a run's plan, driver and command-line overrides.
+
+    Runs with the same configuration differ only in their seeds and in the code under test.
+    """
+    mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
+    return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
+
+
+def is_deterministic(run: RunResult | SavedRunSummary) -> bool:
+    """Return whether a run's command always reproduces it."""
+    return run.driver in (DriverKind.SIM, DriverKind.PROCESS_SIM, DriverKind.VM)
+
+
+def is_replay_command(command: str) -> bool:
+    """Return whether a command reruns a saved run or its shrunk plan.
+
+    Such runs are excluded from a plan's failure rate.
+    """
+    return bool(_RUN_DIRECTORY_PATTERN.search(command))
+
+
+def list_run_directories(results_dir: Path) -> list[Path]:
+    """Return the directories results/<plan>/<start time>/, excluding symbolic links."""
+    return [
+        directory
+        for plan_dir in _list_subdirectories(results_dir)
+        for directory in _list_subdirectories(plan_dir)
+    ]
+
+
+def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
+    """Load a summary of each run in a readable format, oldest first, skipping symbolic links."""
+    runs = []
+    for directory in list_run_directories(results_dir):
+        if read_run_format(directory) not in READABLE_FORMATS:
+            continue
+        if run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"):
+            runs.append(run)
+    return sorted(runs, key=lambda run: (run.start_time, run.directory))
+
+
+def describe_skipped_runs(results_dir: Path) -> str:
+    """Return a note on the runs that are ignored because of their format, or "" if none are."""
+    found = map(read_run_format, list_run_directories(results_dir))
+    versions = [version for version in found if version not in READABLE_FORMATS]
+    if not versions:
+        return ""
+    age = "an older" if max(versions) < OLDEST_FORMAT else "another"
+    return (
+        f"skipped {pluralize(len(versions), 'run')} in {results_dir} that {age} version of "
+        "Weaklink saved (see docs/reference/codes.md#results-from-other-versions)"
+    )
+
+
+def list_readable_tallies(results_dir: Path) -> list[Path]:
+    """Return the tally files in a format that this release reads.
+
+    Older ones are left out, so that their runs are never pruned, and their failures never count as
+    resolved.
+
+    Raises:
+        UserError: If a tally has a newer format, which the failure database may then have too.
+    """
+    versions = {}
+    for path in sorted((results_dir / TALLIES_DIRECTORY).glob("*.json")):
+        with suppress(UserError):
+            versions[path] = read_file_format(path)
+    reject_newer_format(results_dir, max(versions.values(), default=0))
+    return [path for path, version in versions.items() if version in READABLE_FORMATS]
+
+
+def load_tally(path: Path) -> RunTally:
+    """Load a tally in any readable format. Raise UserError if it is damaged."""
+    fields = {**safe_read_json(path, dict), "format_version": FORMAT_VERSION}
+    try:
+        return convert(fields, RunTally, str_keys=True)
+    except ValidationError as error:
+        raise UserError(f"{path}: {error}", code=ErrorCode.RESULTS_UNREADABLE) from None
+
+
+def load_signatures(run_dir: Path) -> list[str]:
+    """Return the signatures of all of a run's unexpected findings, or [] if they are unreadable."""
+    signatures: list[str] = []
+    with suppress(UserError):
+        for name, outcome in safe_read_json(run_dir / RESULTS_FILE, _SavedOutcomes).results.items():
+            signatures += map(str, failure_signatures({name: outcome}))
+    return signatures
+
+
+def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
+    """Load each campaign's saved run statistics, by file path. Skip unreadable files.
+
+    Raises:
+        UserError: If a file has a newer format.
+    """
+    found = {}
+    for path in list_readable_tallies(results_dir):
+        with suppress(UserError):
+            found[path] = load_tally(path)
+    return found
+
+
+def group_into_sessions(
+    campaigns: Iterable[RunTally], runs: Iterable[SavedRunSummary], current_id: str = ""
+) -> list[RunTally]:
+    """Group campaigns and single runs into test sessions, and return their statistics.
+
+    A session, such as one nightly CI job, consists of runs that are close in time. A new session
+    begins after an idle period of SESSION_GAP, or when a campaign is run again. The result has one
+    entry for each session, oldest first.
+
+    Runs are grouped from newest to oldest. This keeps the latest session whole, whatever ran in the
+    hours before it. Runs with the session ID `current_id` are the newest, whatever their times.
+    """
+    tallies = list(campaigns)
+    counted = {directory for tally in tallies for directory in tally.directories}
+    tallies += [
+        _tally_single_run(run)
+        for run in runs
+        if run.directory not in counted and run.exit_code != UNFINISHED
+    ]
+
+    tallies.sort(key=lambda tally: tally.started, reverse=True)
+    if current_id:
+        tallies.sort(key=lambda tally: tally.session_id != current_id)
+
+    groups: list[list[RunTally]] = []
+    seen_work: set[tuple[str, str]] = set()
+    for tally in tallies:
+        work = {(campaign, name) for campaign in tally.campaigns for name in tally.passed}
+        if not groups or _is_in_earlier_session(
+            tally, groups[-1], is_repeat=bool(work & seen_work)
+        ):
+            groups.append([])
+            seen_work.clear()
+        groups[-1].append(tally)
+        seen_work |= work
+    return [_merge_tallies(group[::-1]) for group in reversed(groups)]
+
+
+def _is_in_earlier_session(
+    tally: RunTally, session: Sequence[RunTally], *, is_repeat: bool
+) -> bool:
+    """Return whether the runs in `tally` are too old to join the test session.
+
+    A test session is a group of runs that are close in time, such as one nightly CI job. `session`
+    lists the session's campaigns so far, latest first. `tally` is excluded if a long pause followed
+    it, or if the session would become too long.
+
+    `is_repeat` means that `session` already has a rerun of the same campaign. A rerun also starts a
+    new session, because the user wants to see what has changed. That rule does not apply to
+    campaigns that overlap, or to long campaigns that a script runs in a loop.
+
+    Runs that have a session ID need none of these rules.
+    """
+    if tally.session_id:
+        for later in session:
+            if later.session_id:
+                return later.session_id != tally.session_id
+    gap = session[-1].started - tally.ended
+    if gap < timedelta(0):
+        return False
+    is_loop = gap < MAX_LOOP_GAP and tally.ended - tally.started >= MIN_LOOPED_CAMPAIGN_LENGTH
+    return (
+        gap >= SESSION_GAP
+        or session[0].ended - tally.started > MAX_SESSION_LENGTH
+        or (is_repeat and not is_loop)
+    )
+
+
+def _tally_single_run(run: SavedRunSummary) -> RunTally:
+    """Return run statistics that count only this run."""
+    tally = RunTally(run.start_time, run.start_time + timedelta(seconds=run.duration_s))
+    tally.session_id = run.session_id
+    tally.add_run(run, run.start_time, run.directory, run.signature)
+    return tally
+
+
+def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
+    """Sum the run statistics of several campaigns or single runs, given oldest first.
+
+    Each distinct failure keeps one example run. The newest example is kept, unless an older one is
+    more useful, for instance because its directory still exists.
+    """
+    exits: Counter[int] = Counter()
+    passed: Counter[str] = Counter()
+    started = min(tally.started for tally in tallies)
+    session = RunTally(started, max(tally.ended for tally in tallies), exits, passed)
+    session.session_id = tallies[-1].session_id
+    for tally in tallies:
+        for code, runs in tally.exit_codes.items():
+            exits[code] += runs
+        for name, runs in tally.passed.items():
+            passed[name] += runs
+        for plan, counts in tally.plan_exit_codes.items():
+            for exit_code, runs in counts.items():
+                session.count_plan_runs(plan, exit_code, runs)
+        for name, runs in tally.gaps.items():
+            session.gaps[name] = session.gaps.get(name, 0) + runs
+        merge_coverage(session.assertion_coverage, tally.assertion_coverage)
+        _add_campaign_fields(session, tally)
+        for name, stats in tally.failures.items():
+            session.failures[name] = (
+                _merge_failure_stats(stats, session.failures[name])
+                if name in session.failures
+                else stats
+            )
+    return session
+
+
+def _add_campaign_fields(session: RunTally, tally: RunTally) -> None:
+    session.campaigns += tally.campaigns
+    session.untested |= tally.untested
+    for name, gaps in tally.search_gaps.items():  # Two jobs may search the same plans.
+        known_gaps = session.search_gaps.setdefault(name, [])
+        known_gaps += [gap for gap in gaps if gap not in known_gaps]
+    for file, signatures in tally.unaccepted.items():
+        session.unaccepted.setdefault(file, set()).update(signatures)
+    for file, plan_file in tally.plan_files.items():
+        session.plan_files.setdefault(file, PlanFileTally()).add(plan_file)
+    for name, codes in tally.retried.items():
+        session.retried.setdefault(name, []).extend(codes)
+
+
+def _add_counts(first: dict[str, int], second: dict[str, int]) -> dict[str, int]:
+    return dict(Counter(first) + Counter(second))
+
+
+def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:
+    """Add up two sets of statistics for the same failure, keeping the better example run.
+
+    A run that is not accepted is best, then one whose directory still exists, then a deterministic
+    one, and then a run of a shrunk plan. In a tie, the example of `preferred` is kept.
+    """
+    best = max(
+        preferred,
+        other,
+        key=lambda stats: (
+            not stats.accepted_reason,
+            bool(stats.directory),
+            stats.is_deterministic,
+            is_replay_command(stats.reproduce),
+        ),
+    )
+    return replace(
+        best,
+        runs=preferred.runs + other.runs,
+        configurations=_add_counts(preferred.configurations, other.configurations),
+        plans=_add_counts(preferred.plans, other.plans),
+        accepted_plans=_add_counts(preferred.accepted_plans, other.accepted_plans),
+        first=min(preferred.first, other.first),
+        last=max(preferred.last, other.last),
+        accepted_reason=preferred.accepted_reason if other.accepted_reason else "",
+    )
+
+
+def _list_subdirectories(directory: Path) -> list[Path]:
+    """Return the subdirectories of a directory, or [] if it cannot be read."""
+    try:
+        with os.scandir(directory) as entries:
+            return [
+                directory / entry.name for entry in entries if entry.is_dir(follow_symlinks=False)
+            ]
+    except OSError:
+        return []
+
+
+def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | None:
+    """Load the summary of a run, or return None if `directory` is not a run directory.
+
+    `relative_path` is the path of `directory` within the results directory.
+    """
+    try:
+        run = safe_read_json(directory / RESULTS_FILE, SavedRunSummary)
+        run.read_error = ""
+    except UserError as error:
+        found = [
+            name
+            for name in (RESULTS_FILE, HISTORY_FILE, PLAN_FILE)
+            if os.path.exists(directory / name)
+        ]
+        if not found:
+            return None
+        run = SavedRunSummary(read_error=str(error) if RESULTS_FILE in found else "")
+    with suppress(UserError):
+        run.session_id = safe_read_json(directory / SESSION_ID_FILE, str)
+    run.directory = relative_path
+    run.plan = run.plan or directory.parent.name
+    run.start_time = (
+        parse_datetime(run.started)
+        or parse_datetime(directory.name)
+        or _modification_time(directory)
+    )
+    return run
+
+
+def parse_datetime(text: str) -> datetime | None:
+    """Parse an ISO 8601 time, or return None. A time without a zone is taken as local time."""
+    with suppress(ValueError):
+        if 1970 < (parsed := datetime.fromisoformat(text)).year < 9000:
+            return parsed if parsed.tzinfo else parsed.astimezone()
+    return None
+
+
+def _modification_time(directory: Path) -> datetime:
+    with suppress(OSError, ValueError):
+        return datetime.fromtimestamp(directory.stat().st_mtime).astimezone()
+    return datetime.now().astimezone()

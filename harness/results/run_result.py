@@ -1,0 +1,479 @@
+"""The result of a run: each verdict compared with the plan's expectation, and its summary."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage
+from weaklink.harness.analysis.event_coverage import AimedFault
+from weaklink.harness.analysis.file_kinds import FileKinds
+from weaklink.harness.analysis.recovery_times import RecoveryTimes
+from weaklink.harness.analysis.time_use import TimeUse
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.package_codes import PACKAGE_CODES
+from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.interfaces.checker import (
+    CheckResult,
+    Detail,
+    LogExcerpt,
+    PartialLinearization,
+    Verdict,
+    apply_gaps,
+)
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.findings import Finding, FindingCode, list_remedies
+from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.interfaces.server_settings import DatabaseSettings
+from weaklink.harness.packages.spec import InstalledPackage
+from weaklink.harness.plan.disabled_checks import find_disabled_checks
+from weaklink.harness.results.error_findings import find_crash_cause
+from weaklink.harness.results.replay_result import ReplayResult
+from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.signature import MAX_SCANNED, FailureSignature, normalize_summary
+from weaklink.nemesis.recorded.overlaps import FaultPair
+
+if TYPE_CHECKING:
+    from weaklink.harness.plan.schema import Plan
+
+# Checks for which a plan cannot expect a failure.
+ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
+# Checks that are meaningful only if the run reached its end.
+END_OF_RUN_CHECKS = frozenset(
+    {"convergence", "availability", "limits", "liveness", "corruption", "coverage"}
+)
+# The check that a run of custom operations did enough for its other verdicts to mean something.
+EVIDENCE_CHECK = "evidence"
+# Has the gaps that belong to no other check. A run without such gaps does not have this check.
+COMPLETENESS_CHECK = "completeness"
+FAULTS_CHECK = "faults-applied"
+
+# A plan's `expect`: by check, a verdict or the names of the violations that it must find.
+Expectations = Mapping[str, str | tuple[str, ...]]
+
+_ERROR_CODES = frozenset(ErrorCode)
+_ERROR_REMEDY = "Repeat the run with -v. If the error recurs, run `weaklink doctor`."
+_MAX_HEADLINE_LENGTH = 160  # In characters.
+
+
+class CheckOutcome(Struct, frozen=True):
+    """A checker's verdict and findings, together with the verdict that the plan expects.
+
+    There is one tuple of partial linearizations per anomaly, or none at all. The one-line summary
+    is "" unless the checker supplied one. If `is_disabled`, the plan turned the check off, and
+    its valid verdict means nothing. `accepted_reason` is "" unless `chaos` or `fuzz` ran the check,
+    and the user has accepted all its findings. `missing_findings` has the violations that the plan
+    expects by name, if the check found only others.
+    """
+
+    verdict: Verdict
+    expected: Verdict
+    message: str | None = None
+    data: Mapping[str, Any] = {}
+    anomalies: tuple[str, ...] = ()  # One sentence for each.
+    partial_linearizations: tuple[tuple[PartialLinearization, ...], ...] = ()
+    summary: str = ""
+    log_excerpts: tuple[LogExcerpt, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    is_property: bool = False
+    is_disabled: bool = False
+    omitted: tuple[Detail, ...] = ()  # As in CheckResult.
+    gaps: tuple[Gap, ...] = ()
+    accepted_reason: str = ""
+    missing_findings: tuple[str, ...] = ()
+
+    def has_code(self, *codes: str) -> bool:
+        """Return whether any finding has one of these codes."""
+        return any(finding.code in codes for finding in self.findings)
+
+    @property
+    def remedy(self) -> str:
+        """How to resolve the findings, in one or more lines, or ""."""
+        return strip_control_chars("\n".join(list_remedies(self.findings, self.message)))
+
+    @property
+    def crash_cause(self) -> str:
+        """The exception type or panic message if the first finding is a crash, or else ""."""
+        if self.findings and _is_error_code(self.findings[0].code):
+            return find_crash_cause(self.findings[0].details)
+        return ""
+
+    @property
+    def exit_code(self) -> int:
+        """The command-line exit code for this check's outcome.
+
+        The code is 0 for the expected verdict, 1 for an unexpected verdict, and 2 for an unknown
+        verdict.
+        """
+        if self.verdict == Verdict.UNKNOWN:
+            return EXIT_UNKNOWN
+        if self.missing_findings:
+            return EXIT_FAILED
+        return EXIT_OK if self.verdict == self.expected else EXIT_FAILED
+
+
+class ResultSection(Struct, frozen=True):
+    """Data that an optional package adds to a run's result. Its class identifies it."""
+
+    @property
+    def needs_logs(self) -> bool:
+        """Whether it shows a problem that only the run's logs explain, whatever the verdicts."""
+        return False
+
+
+SectionT = TypeVar("SectionT", bound=ResultSection)
+
+
+class RunResult(Struct, frozen=True):
+    """The result of one run.
+
+    Attributes:
+        plan: The name of the plan.
+        title: The title of the plan.
+        seed: The random seed.
+        driver: The driver that executed the run.
+        started: The start time, in ISO 8601 format.
+        directory: The run directory, or None if the run was not saved.
+        results: The outcome of each check, by name.
+        exit_code: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and
+            255 after an error.
+        duration_s: The wall-clock duration, in seconds.
+        ops: The number of client operations.
+        reproduce: The command that reproduces the run.
+        signature: The signature that identifies the failure across plans and seeds, or "".
+        summary: A one-sentence description of the failure, or "".
+        remedy: How to resolve the unknown verdict that `summary` describes, or "".
+        metrics: Metrics of the run, by name.
+        notes: Warnings, such as about a plot that could not be rendered.
+        error: The error that prevented the run from finishing, if any.
+        stop_reason: Why the run was stopped early, or None.
+        fault_overlaps: The pairs of kinds of fault that were active at the same time.
+        file_kinds: The kinds of file that a live run stored and damaged. They are not saved.
+        recovery_times: How long the failovers and restarts of a live run took. It is not saved.
+        trigger_hits: The event, role and fault of each triggered injection. They are not saved.
+        sections: What optional packages have added. These are not saved.
+        assertion_coverage: The coverage of each of the nodes' assertions.
+        evidence: What the verdicts rest on, and which checks were disabled.
+        replay: Whether a simulated failure reproduced, or None if the run was not replayed.
+        changed_settings: How each built-in database differed from a stock server.
+        packages: The exact versions of the servers and libraries that the plan asked for.
+        accepted_reason: Why this failed run does not fail `chaos` or `fuzz`, or "".
+        cell: The value of each dimension, if the run was part of a matrix.
+        time_use: Where the wall time went, if the run was live and had no error.
+        nearby_faults: The lines of a timeline of the main violation and the faults near it. They
+            are not saved.
+    """
+
+    plan: str
+    title: str
+    seed: int
+    driver: DriverKind
+    started: str
+    directory: Path | None
+    results: Mapping[str, CheckOutcome]
+    exit_code: int
+    duration_s: float
+    ops: int
+    reproduce: str
+    signature: str = ""
+    summary: str = ""
+    metrics: Mapping[str, Any] = {}
+    notes: tuple[RunNote, ...] = ()
+    error: ErrorInfo | None = None
+    stop_reason: str | None = None
+    fault_overlaps: frozenset[FaultPair] = frozenset()
+    trigger_hits: frozenset[AimedFault] = frozenset()
+    assertion_coverage: Mapping[str, AssertionCoverage] = {}
+    evidence: RunEvidence = field(default_factory=RunEvidence)
+    replay: ReplayResult | None = None
+    changed_settings: tuple[DatabaseSettings, ...] = ()
+    packages: tuple[InstalledPackage, ...] = ()
+    sections: tuple[ResultSection, ...] = ()
+    remedy: str = ""
+    accepted_reason: str = ""
+    cell: Mapping[str, str] = {}
+    time_use: TimeUse | None = None
+    file_kinds: FileKinds = FileKinds()
+    recovery_times: RecoveryTimes = RecoveryTimes()
+    nearby_faults: tuple[str, ...] = ()
+
+    def find_section(self, section_type: type[SectionT]) -> SectionT | None:
+        """Return the section of this type, or None if the result has none."""
+        for section in self.sections:
+            if isinstance(section, section_type):
+                return section
+        return None
+
+    @property
+    def gaps(self) -> tuple[Gap, ...]:
+        """What the run should have checked, but did not."""
+        return tuple(gap for check in self.results.values() for gap in check.gaps)
+
+    @property
+    def has_anomaly(self) -> bool:
+        """Whether any verdict is invalid, even if the plan expects that."""
+        return any(check.verdict == Verdict.INVALID for check in self.results.values())
+
+
+def get_expected_verdict(name: str, expect: Expectations) -> Verdict:
+    """Return the verdict that a plan's `expect` mapping requires of the check `name`."""
+    if name in ALWAYS_EXPECTED_VALID:
+        return Verdict.VALID
+    expected = expect.get(name, Verdict.VALID)
+    return Verdict.INVALID if isinstance(expected, tuple) else Verdict(expected)
+
+
+def compare_all_with_expected(
+    results: Mapping[str, CheckResult], plan: Plan
+) -> dict[str, CheckOutcome]:
+    """Compare each check's result with what the plan expects."""
+    data = {name: result.data for name, result in results.items()}
+    disabled = {item.check for item in find_disabled_checks(plan, data) if not item.part}
+    results = _excuse_missing_violations(results, plan.expect)
+    return {
+        name: replace(
+            compare_with_expected(name, apply_gaps(result, plan.accept_gaps), plan.expect),
+            is_property=name in plan.declared_checks or "failed_queries" in result.data,
+            is_disabled=name in disabled and result.verdict == Verdict.VALID,
+        )
+        for name, result in _separate_gaps_from_violations(results).items()
+    }
+
+
+def _excuse_missing_violations(
+    results: Mapping[str, CheckResult], expect: Expectations
+) -> Mapping[str, CheckResult]:
+    """Make each check unknown that lacks its expected violation, if a fault did not happen."""
+    faults = results.get(FAULTS_CHECK)
+    if faults is None or faults.verdict != Verdict.UNKNOWN:
+        return results
+    message = "the expected anomaly did not occur, but it may need a fault that did not happen"
+    excused = {
+        name: replace(result, verdict=Verdict.UNKNOWN, message=message, findings=faults.findings)
+        for name, result in results.items()
+        if result.verdict == Verdict.VALID and get_expected_verdict(name, expect) == Verdict.INVALID
+    }
+    return {**results, **excused}
+
+
+def _separate_gaps_from_violations(results: Mapping[str, CheckResult]) -> dict[str, CheckResult]:
+    """Move the gaps of each invalid check to the completeness check.
+
+    A violation that the plan expects or accepts would otherwise let the run pass despite them.
+    """
+    separated = dict(results)
+    for name, result in results.items():
+        if result.verdict != Verdict.INVALID or not result.gaps:
+            continue
+        completeness = separated.get(COMPLETENESS_CHECK, CheckResult(Verdict.VALID))
+        # A saved run that is checked again has these gaps in both places.
+        gaps = {(gap.code, gap.message): gap for gap in (*completeness.gaps, *result.gaps)}
+        separated[COMPLETENESS_CHECK] = replace(completeness, gaps=tuple(gaps.values()))
+        separated[name] = replace(result, gaps=())
+    return separated
+
+
+def compare_with_expected(name: str, result: CheckResult, expect: Expectations) -> CheckOutcome:
+    """Compare one check's result with the expected verdicts in `expect`."""
+    attempts = tuple(anomaly.partial_linearizations for anomaly in result.anomalies)
+    return CheckOutcome(
+        verdict=result.verdict,
+        expected=get_expected_verdict(name, expect),
+        message=result.message,
+        data=result.data,
+        anomalies=tuple(anomaly.description for anomaly in result.anomalies),
+        partial_linearizations=attempts if any(attempts) else (),
+        summary=result.summary or next((anomaly.headline for anomaly in result.anomalies), ""),
+        log_excerpts=result.log_excerpts,
+        findings=_get_findings(result),
+        omitted=result.omitted,
+        gaps=result.gaps,
+        missing_findings=_list_missing_findings(result, expect.get(name, ())),
+    )
+
+
+def _list_missing_findings(result: CheckResult, expected: str | tuple[str, ...]) -> tuple[str, ...]:
+    if result.verdict != Verdict.INVALID or isinstance(expected, str):
+        return ()
+    findings = _get_findings(result)
+    return tuple(name for name in expected if not any(found.has_name(name) for found in findings))
+
+
+def _get_findings(result: CheckResult) -> tuple[Finding, ...]:
+    """Return a result's findings, or derive one if a user-defined checker gave only a message."""
+    if not result.findings and result.verdict != Verdict.VALID:
+        return (make_custom_finding(str(result.message or result.summary)),)
+    if result.verdict != Verdict.UNKNOWN:
+        return result.findings
+    return tuple(
+        replace(finding, remedy=finding.remedy or _ERROR_REMEDY)
+        if _is_error_code(finding.code)
+        else finding
+        for finding in result.findings
+    )
+
+
+def _is_error_code(code: str) -> bool:
+    """Return whether a finding with this code is an error, whose details are `ErrorFields`."""
+    return code in _ERROR_CODES or any(code in package.errors for package in PACKAGE_CODES.values())
+
+
+def make_custom_finding(message: str) -> Finding:
+    """Wrap a user-defined checker's message in a finding with the code "custom"."""
+    return FindingCode.CUSTOM.finding(message, message=normalize_summary(message) or None)
+
+
+def failure_signatures(outcomes: Mapping[str, CheckOutcome]) -> tuple[FailureSignature, ...]:
+    """Return the signatures that identify a run's distinct failures, most important first."""
+    signatures = []
+    for name, outcome in primary_failures(outcomes).items():
+        if outcome.verdict == Verdict.VALID:
+            signatures.append(
+                FailureSignature(name, outcome.verdict, FindingCode.EXPECTED_VIOLATION_MISSING)
+            )
+        else:
+            signatures += [
+                FailureSignature.from_finding(name, outcome.verdict, finding)
+                for finding in outcome.findings
+            ]
+    return tuple(dict.fromkeys(signatures))
+
+
+def format_headline(outcomes: Mapping[str, CheckOutcome]) -> str:
+    """Describe the most important unexpected verdict in one sentence, or return "" if none."""
+    for name, outcome in primary_failures(outcomes).items():
+        return capitalize_sentence(describe_outcome(name, outcome))
+    return ""
+
+
+def get_main_remedy(outcomes: Mapping[str, CheckOutcome]) -> str:
+    """Return the remedy for the most important unexpected verdict, or "" if there is none."""
+    return next((outcome.remedy for outcome in primary_failures(outcomes).values()), "")
+
+
+def format_error_headline(error: ErrorInfo) -> str:
+    """Return the one-sentence summary of a run that ended in an error."""
+    headline = append_cause(first_clause(error.message), find_crash_cause(error.fields))
+    return f"The run could not be finished: {headline}"
+
+
+def append_cause(headline: str, cause: str) -> str:
+    """Append a crash's exception type or panic message to a headline that does not name it.
+
+    >>> append_cause("n1 exited", "KeyError"), append_cause("n1 exited", "")
+    ('n1 exited: KeyError', 'n1 exited')
+    """
+    return headline if cause in headline else f"{headline}: {_truncate_headline(cause)}"
+
+
+def describe_outcome(name: str, outcome: CheckOutcome) -> str:
+    """Describe a check's outcome in one short sentence.
+
+    >>> crashed = CheckOutcome(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ...")
+    >>> describe_outcome("node-crashes", crashed)
+    'n2 ended with code 1'
+    >>> unknown = CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "nothing was added")
+    >>> describe_outcome("lost-writes", unknown)
+    'no verdict from the check "lost-writes": nothing was added'
+    """
+    check = describe_check(name, is_property=outcome.is_property)
+    if outcome.verdict == Verdict.VALID:
+        return f"{check} was expected to fail, but no violation was found"
+    if outcome.verdict == Verdict.UNKNOWN:
+        reason = first_clause(outcome.message or "it gave no reason")
+        return f"no verdict from {check}: {append_cause(reason, outcome.crash_cause)}"
+    if outcome.missing_findings:
+        return f"{check} failed, but without the expected {', '.join(outcome.missing_findings)}"
+    summary = first_clause(outcome.message or f"{check} failed")
+    if name == "invariants" and not outcome.has_code(ErrorCode.NODE_CRASHED):
+        summary = f"an invariant was violated: {summary}"
+    return append_cause(_truncate_headline(outcome.summary) or summary, outcome.crash_cause)
+
+
+def describe_check(name: str, *, is_property: bool) -> str:
+    """Return 'the check "NAME"' or 'the property "NAME"', for use in a sentence."""
+    return f'the {"property" if is_property else "check"} "{name}"'
+
+
+def first_clause(message: str) -> str:
+    """Return a message up to its first semicolon or line break, truncated to headline length."""
+    return _truncate_headline(message.strip().partition("\n")[0].partition("; ")[0].rstrip(" :"))
+
+
+def _truncate_headline(text: str) -> str:
+    """Collapse whitespace, and truncate the text between words if it is too long for a headline."""
+    line = " ".join(text[:MAX_SCANNED].split())
+    return (
+        line
+        if len(line) <= _MAX_HEADLINE_LENGTH
+        else line[: _MAX_HEADLINE_LENGTH - 3].rsplit(" ", 1)[0] + "..."
+    )
+
+
+def capitalize_sentence(sentence: str) -> str:
+    """Capitalize a sentence, unless it starts with an identifier.
+
+    >>> tuple(map(capitalize_sentence, ["a read was stale", "n2 crashed", "getData failed"]))
+    ('A read was stale', 'n2 crashed', 'getData failed')
+    """
+    return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)
+
+
+def select_new_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
+    """Return the unexpected outcomes that the user has not accepted.
+
+    An unexpected violation of an invariant ends the run, which explains all unknown verdicts.
+    """
+    invariants = outcomes.get("invariants")
+    exit_codes = [EXIT_FAILED, EXIT_UNKNOWN]
+    if invariants and invariants.verdict == Verdict.INVALID and invariants.exit_code == EXIT_FAILED:
+        exit_codes = [EXIT_FAILED]
+    return {
+        name: outcome
+        for name, outcome in outcomes.items()
+        if outcome.exit_code in exit_codes and not outcome.accepted_reason
+    }
+
+
+def get_accepted_reason(outcomes: Mapping[str, CheckOutcome]) -> str:
+    """Return the user's reasons if all of a run's failures are accepted, and otherwise ""."""
+    if select_new_failures(outcomes):
+        return ""
+    reasons = [outcome.accepted_reason for outcome in outcomes.values() if outcome.accepted_reason]
+    return "; ".join(dict.fromkeys(reasons))
+
+
+def primary_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
+    """Return the unexpected outcomes that are worth reporting, most important first.
+
+    A violated invariant ends the run, so it is returned alone. Unknown verdicts are included only
+    if no other verdict is unexpected, and accepted outcomes only if nothing is new.
+    """
+
+    def priority(name: str) -> tuple[bool, bool, bool, bool, str]:
+        outcome = outcomes[name]  # Checks with anomalies say most about the data.
+        return (
+            outcome.verdict != Verdict.INVALID,
+            name != EVIDENCE_CHECK,  # Missing evidence explains the other unknown verdicts.
+            name in END_OF_RUN_CHECKS,
+            not outcome.anomalies,
+            name,
+        )
+
+    names = sorted(outcomes, key=priority)
+    unexpected = {name: outcomes[name] for name in names if outcomes[name].exit_code}
+    unexpected = select_new_failures(unexpected) or unexpected
+    if "invariants" in unexpected and unexpected["invariants"].verdict == Verdict.INVALID:
+        return {"invariants": unexpected["invariants"]}
+    definite = {
+        name: outcome for name, outcome in unexpected.items() if outcome.verdict != Verdict.UNKNOWN
+    }
+    return definite or unexpected
