@@ -11,8 +11,8 @@ from typing import Any
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
-from weaklink.harness.cluster.client import Cluster
-from weaklink.harness.cluster.system_loader import load_system
+from weaklink.harness.interactive.cluster import Cluster
+from weaklink.harness.interactive.system_loader import load_system
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from weaklink.harness.cluster.client import Cluster
+    from weaklink.harness.interactive.cluster import Cluster
     from weaklink.harness.results.run_result import RunResult
     from weaklink.harness.runner.publishing.matrices import MatrixResult
 
@@ -107,7 +107,7 @@ def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
 
 def _open_clusters(item: pytest.Item) -> list[Cluster]:
     """Return the running clusters that a test started, or received from any of its fixtures."""
-    module = sys.modules.get("weaklink.harness.cluster.client")  # Most tests never import it.
+    module = sys.modules.get("weaklink.harness.interactive.cluster")  # Most tests never import it.
     if module is None:
         return []
     clusters = []

@@ -66,7 +66,7 @@ IO_BOUNDARY = (
     "weaklink.apps.intercept.unix_sockets",
     "weaklink.apps.services.stubs",
     "weaklink.apps.services.workload.service_request",
-    "weaklink.harness.cluster",
+    "weaklink.harness.interactive",
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.vm",
     "weaklink.harness.runner.vm",
@@ -171,7 +171,7 @@ FILES_THAT_NAME_FAULTS = (
     "harness/search/random_plans/*",
     # Words that users type
     "harness/base/synonyms.py",
-    "harness/shell/*",
+    "harness/interactive/shell/*",
 )
 
 

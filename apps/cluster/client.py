@@ -10,8 +10,8 @@ from weaklink.apps.services.stubs.calls import StubCalls
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import FaultError, UserError, suggest_spelling
 from weaklink.harness.base.options import OptionErrors, convert_options
-from weaklink.harness.cluster.client import Cluster
-from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON
+from weaklink.harness.interactive.cluster import Cluster
+from weaklink.harness.interactive.protocol import NO_INTERCEPTION_REASON
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.nemesis.actions import CLIENTS, HealLinks

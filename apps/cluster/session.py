@@ -11,7 +11,7 @@ from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.sweep.scenario.step_faults import ArmedStepFault
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import FaultError
-from weaklink.harness.cluster.session import NO_RELAYS_REASON, ClusterSession
+from weaklink.harness.interactive.session import NO_RELAYS_REASON, ClusterSession
 from weaklink.nemesis.actions import ActionResult
 
 

@@ -19,8 +19,8 @@ from weaklink.apps.simulation.backend.hosts import SimulatedHosts, call_simulato
 from weaklink.apps.simulation.controller import enter_controller
 from weaklink.apps.simulation.driver import run_custom_controller
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.cluster.protocol import ClusterSetup, SessionInput, SessionOutput
-from weaklink.harness.cluster.session import ClusterSession, build_config, open_session
+from weaklink.harness.interactive.protocol import ClusterSetup, SessionInput, SessionOutput
+from weaklink.harness.interactive.session import ClusterSession, build_config, open_session
 
 TICK_S = 0.005  # How often the test's input enters the simulation.
 

@@ -10,7 +10,7 @@ from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.plan_sections import get_session, has_python_code
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.cluster.protocol import (
+from weaklink.harness.interactive.protocol import (
     ClusterSetup,
     SessionInput,
     SessionOutput,

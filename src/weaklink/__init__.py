@@ -47,7 +47,7 @@ _HOMES = {
     "harness.base.errors": "FaultError InfrastructureError InvariantViolationError",
     "harness.base.options": "Duration OptionError Options",
     "harness.clients.coroutine": "CoroutineClient SendAndWait Sleep",
-    "harness.cluster.client": "Cluster",
+    "harness.interactive.cluster": "Cluster",
     "harness.interfaces.checker": "CheckResult Verdict",
     "harness.interfaces.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"

@@ -72,7 +72,6 @@ from weaklink.harness.clients.coroutine import (
     SendAndWait as SendAndWait,
     Sleep as Sleep,
 )
-from weaklink.harness.cluster.client import Cluster as Cluster
 from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
 from weaklink.harness.history.op import (
     Op as Op,
@@ -82,6 +81,7 @@ from weaklink.harness.history.op import (
     ok as ok,
 )
 from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
+from weaklink.harness.interactive.cluster import Cluster as Cluster
 from weaklink.harness.interfaces.checker import CheckResult as CheckResult, Verdict as Verdict
 from weaklink.harness.interfaces.external_system import (
     ClientLibrary as ClientLibrary,

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import asdict
 
 from weaklink.apps.plan_sections import APPLICATION_KIND, STARTED_SERVICES_KIND, SWEEP_SESSION_KIND
-from weaklink.harness.cluster.client import Cluster
-from weaklink.harness.cluster.session import ClusterSession
+from weaklink.harness.interactive.cluster import Cluster
+from weaklink.harness.interactive.session import ClusterSession
 from weaklink.harness.plan.kind import STANDARD_KIND, PlanKind, load_class
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.report.extensions import ReportExtension

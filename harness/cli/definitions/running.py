@@ -267,7 +267,7 @@ def shell(
     standard input. The cluster and its data are removed when the shell exits.
     """
     from weaklink.harness.cli.terminal import ShellTerminal
-    from weaklink.harness.cluster.shell import run_shell
+    from weaklink.harness.interactive.shell.prompt import run_shell
 
     return run_shell(
         system, ShellTerminal, node_count=nodes, set_options=set_, hosts=hosts, listen=listen

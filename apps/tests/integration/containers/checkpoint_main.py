@@ -17,9 +17,9 @@ from pathlib import Path
 from weaklink.apps.checkpoints.store import CheckpointStore
 from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.compose.containers.cluster import ContainerCluster
-from weaklink.harness.cluster.protocol import ClusterSetup
-from weaklink.harness.cluster.session import build_config
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
+from weaklink.harness.interactive.protocol import ClusterSetup
+from weaklink.harness.interactive.session import build_config
 from weaklink.harness.runner.building.build import load_plan
 
 

@@ -23,12 +23,12 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.cluster.gateway import Gateway
-from weaklink.harness.cluster.protocol import NodeAvailability, SessionInput, TunnelOpen
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interactive.gateway import Gateway
+from weaklink.harness.interactive.protocol import NodeAvailability, SessionInput, TunnelOpen
 from weaklink.harness.interfaces.client_protocol import ProtocolAdapter, SupportsClientProtocol
 from weaklink.harness.interfaces.state_machine import Message
 from weaklink.nemesis.actions import (

@@ -27,10 +27,15 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.clients.services import AuxiliarySystem
-from weaklink.harness.cluster.protocol import START_CALL_ID, ClusterSetup, SessionCall, SessionReply
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interactive.protocol import (
+    START_CALL_ID,
+    ClusterSetup,
+    SessionCall,
+    SessionReply,
+)
 from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem, SupportsOwnHosts

@@ -11,7 +11,11 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.shell.client_commands import CommandSet, CommandUsage, ShellRequest
+from weaklink.harness.interactive.shell.client_commands import (
+    CommandSet,
+    CommandUsage,
+    ShellRequest,
+)
 from weaklink.nemesis.targets import NameKind, TargetName, TargetNames, parse_name
 
 BUILTIN_USAGES = (

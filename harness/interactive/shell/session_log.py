@@ -10,7 +10,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.formatting import truncate_end
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
-from weaklink.harness.shell.client_commands import CommandSet
+from weaklink.harness.interactive.shell.client_commands import CommandSet
 from weaklink.nemesis.actions import ClusterView
 
 # Errors that the state of the cluster may explain.

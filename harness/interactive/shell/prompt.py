@@ -13,12 +13,15 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.log import redacting
-from weaklink.harness.cluster.frontend import ProtocolFrontend
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.platforms.namespaces.hosts import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.interactive.frontend import ProtocolFrontend
+from weaklink.harness.interactive.shell import fault_commands, parser, session_log
+from weaklink.harness.interactive.shell.client_commands import CommandSet
+from weaklink.harness.interactive.shell.session_log import ShellSessionLog
 from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
 from weaklink.harness.interfaces.system import System, is_import_path
@@ -31,9 +34,6 @@ from weaklink.harness.runner.building.libraries import require_ssh_libraries
 from weaklink.harness.runner.building.packages import RunPackages
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.reproduction.repro_command import executable_name
-from weaklink.harness.shell import fault_commands, parser, session_log
-from weaklink.harness.shell.client_commands import CommandSet
-from weaklink.harness.shell.session_log import ShellSessionLog
 from weaklink.nemesis.actions import CLIENTS, CUT, Action, ActionResult
 from weaklink.nemesis.runtime.target_resolution import list_symbolic_names
 from weaklink.systems import get_system_traits

@@ -13,6 +13,6 @@ if __name__ == "__main__":
     os.environ.clear()
     os.environ.update(control.recv())  # Programs must inherit the test's own PYTHONPATH.
 
-    from weaklink.harness.cluster.server import serve
+    from weaklink.harness.interactive.server import serve
 
     serve(control, int(sys.argv[2]))

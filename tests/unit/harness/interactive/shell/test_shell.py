@@ -12,9 +12,9 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import fail, invoke, ok
-from weaklink.harness.shell import fault_commands
-from weaklink.harness.shell.client_commands import CommandSet, ShellRequest
-from weaklink.harness.shell.parser import (
+from weaklink.harness.interactive.shell import fault_commands
+from weaklink.harness.interactive.shell.client_commands import CommandSet, ShellRequest
+from weaklink.harness.interactive.shell.parser import (
     HealCommand,
     NodeFaultCommand,
     NodesCommand,
@@ -27,7 +27,7 @@ from weaklink.harness.shell.parser import (
     format_help,
     parse_command,
 )
-from weaklink.harness.shell.session_log import (
+from weaklink.harness.interactive.shell.session_log import (
     ShellSessionLog,
     explain_no_response,
     format_node_table,

@@ -13,16 +13,16 @@ from typing import NoReturn
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WeaklinkError, describe_exception
-from weaklink.harness.cluster.frontend_session import open_frontend_session
-from weaklink.harness.cluster.gateway import Gateway
-from weaklink.harness.cluster.protocol import (
+from weaklink.harness.interactive.frontend_session import open_frontend_session
+from weaklink.harness.interactive.gateway import Gateway
+from weaklink.harness.interactive.protocol import (
     START_CALL_ID,
     ClusterSetup,
     SessionInput,
     SessionReply,
     SupportsClusterSessions,
 )
-from weaklink.harness.cluster.session import BaseClusterSession, build_config, open_session
+from weaklink.harness.interactive.session import BaseClusterSession, build_config, open_session
 from weaklink.harness.interfaces.driver import select_driver
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import all_node_ids

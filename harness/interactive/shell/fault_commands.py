@@ -7,7 +7,7 @@ from itertools import permutations, product
 from random import Random
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.shell.parser import NodeFaultCommand
+from weaklink.harness.interactive.shell.parser import NodeFaultCommand
 from weaklink.nemesis.actions import (
     Action,
     ActionResult,

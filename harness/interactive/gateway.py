@@ -10,14 +10,6 @@ from contextlib import suppress
 from itertools import count
 from typing import TypeVar
 
-from weaklink.harness.cluster.protocol import (
-    NodeAvailability,
-    PortAliases,
-    SessionInput,
-    SessionOutput,
-    SessionReply,
-    TunnelOpen,
-)
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.platforms.port_reservation import (
@@ -26,6 +18,14 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
 )
 from weaklink.harness.drivers.live.processes.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interactive.protocol import (
+    NodeAvailability,
+    PortAliases,
+    SessionInput,
+    SessionOutput,
+    SessionReply,
+    TunnelOpen,
+)
 from weaklink.harness.interfaces.external_system import NodeAddress
 
 T = TypeVar("T")

@@ -16,7 +16,13 @@ from weaklink.harness.base.errors import (
     describe_exception,
 )
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.cluster.protocol import (
+from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
+from weaklink.harness.drivers.live.options import NetworkBackend
+from weaklink.harness.drivers.live.platforms.backend_selection import replicas_share_addresses
+from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interactive.protocol import (
     START_CALL_ID,
     ClusterSetup,
     NodeAvailability,
@@ -27,12 +33,6 @@ from weaklink.harness.cluster.protocol import (
     SessionReply,
     TunnelOpen,
 )
-from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
-from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
-from weaklink.harness.drivers.live.options import NetworkBackend
-from weaklink.harness.drivers.live.platforms.backend_selection import replicas_share_addresses
-from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem, node_url

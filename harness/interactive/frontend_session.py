@@ -7,11 +7,15 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.cluster.frontend import ProtocolFrontend
-from weaklink.harness.cluster.protocol import NO_INTERCEPTION_REASON, START_CALL_ID, SessionReply
-from weaklink.harness.cluster.session import BaseClusterSession
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interactive.frontend import ProtocolFrontend
+from weaklink.harness.interactive.protocol import (
+    NO_INTERCEPTION_REASON,
+    START_CALL_ID,
+    SessionReply,
+)
+from weaklink.harness.interactive.session import BaseClusterSession
 from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.nemesis.actions import (

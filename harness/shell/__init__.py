@@ -1,1 +1,0 @@
-"""Command parsing, output formatting and session state for `weaklink shell`, without I/O."""
