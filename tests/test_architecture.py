@@ -108,7 +108,7 @@ IO_BOUNDARY = (
     "weaklink.apps.sweep.scenario.session",
     "weaklink.apps.sweep.scenario.step_faults",
     "weaklink.apps.sweep.scenario.watcher",
-    "weaklink.harness.search.shrink",
+    "weaklink.harness.search.shrink.saved_run",
     "weaklink.apps.sweep.admission",
     "weaklink.apps.sweep.progress",
     "weaklink.apps.sweep.search",

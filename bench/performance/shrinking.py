@@ -34,7 +34,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.systems import SEEDED_BUG_MODULES
 
 ROW_FORMAT = "{:<28}{:>8}{:>8}{:>8}{:>8}{:>9}  {}"

@@ -81,7 +81,7 @@ from weaklink.harness.search.events import (
     ShrinkStarted,
 )
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
-from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
+from weaklink.harness.search.shrink.saved_run import ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
 
 R = TypeVar("R")

@@ -34,7 +34,7 @@ from weaklink.harness.search.random_plans.cluster_config import (
     list_cluster_sizes,
 )
 from weaklink.harness.search.random_plans.system_settings import is_bundled, list_tuning_options
-from weaklink.harness.search.shrink import ShrinkResult
+from weaklink.harness.search.shrink.saved_run import ShrinkResult
 from weaklink.nemesis.catalog import get_declared_name
 
 

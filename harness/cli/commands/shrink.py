@@ -12,7 +12,7 @@ from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
-from weaklink.harness.search.shrink import (
+from weaklink.harness.search.shrink.saved_run import (
     NoSmallerPlan,
     ShrinkOutcome,
     choose_time_limit,

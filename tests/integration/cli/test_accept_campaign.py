@@ -102,8 +102,8 @@ def test_new_violation_next_to_an_accepted_one_is_saved_and_shrunk(
             codes = ["old", "new"] if new_check == old_check else ["new"]
             checks[new_check] = make_violation(*codes)
 
-    monkeypatch.setattr("weaklink.harness.search.shrink.imap_unordered", map_in_process)
-    monkeypatch.setattr("weaklink.harness.search.shrink._start_stopwatch", lambda *_: lambda: 0.0)
+    monkeypatch.setattr("weaklink.harness.search.shrink.saved_run.imap_unordered", map_in_process)
+    monkeypatch.setattr("weaklink.harness.search.shrink.saved_run._start_stopwatch", lambda *_: lambda: 0.0)
     checks[old_check] = checks.pop("data")
     fail_and_accept()
     result = weaklink.chaos(

@@ -12,7 +12,7 @@ import pytest
 import weaklink
 from weaklink.harness.cli.commands import report
 from weaklink.harness.cli.main import main
-from weaklink.harness.search.shrink import NoSmallerPlan
+from weaklink.harness.search.shrink.saved_run import NoSmallerPlan
 
 PLAN = """
 name: {name}
@@ -147,7 +147,7 @@ def test_index_is_current_after_api_calls_and_interrupted_commands(
     assert main(["replay", "latest"]) == 130
     assert_index_lists_runs(3)
     monkeypatch.setattr(
-        "weaklink.harness.search.shrink.shrink_saved_run", save_run_instead_of_shrinking
+        "weaklink.harness.search.shrink.saved_run.shrink_saved_run", save_run_instead_of_shrinking
     )
     assert main(["shrink", "latest"]) == 0
     assert_index_lists_runs(4)

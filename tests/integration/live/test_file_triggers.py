@@ -28,7 +28,7 @@ from weaklink.harness.results.file_events import FILE_EVENTS_FILE, FileEvent
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
 UNAVAILABLE = seccomp.explain_unholdable()

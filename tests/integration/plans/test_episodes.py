@@ -20,8 +20,8 @@ from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.building.episode_stage import MAX_PENDING_READS
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker.episodes import list_episode_excerpts
-from weaklink.harness.search.shrinker.failing_run import make_failing_run
+from weaklink.harness.search.shrink.episodes import list_episode_excerpts
+from weaklink.harness.search.shrink.failing_run import make_failing_run
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, find_episodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.systems.raft.kv_store import KvReplica, RaftOptions, RaftStore

@@ -14,7 +14,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 CHAIN = {"name": "craq", "managers": 1, "ensemble": 0}

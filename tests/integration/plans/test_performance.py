@@ -27,7 +27,7 @@ from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.checking.run_performance import find_basis
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.search.shrink import shrink_saved_run
+from weaklink.harness.search.shrink.saved_run import shrink_saved_run
 
 PLAN = {"system": "craq", "workload": "register", "time_limit": "3s", "recovery_time": "1s"}
 SLOW = {"fault": "slow", "targets": "n2", "delay": "150ms", "clients": False, "at": "1500ms"}

@@ -28,7 +28,7 @@ from weaklink.harness.runner.plans.plan_description import describe_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.actions import ClusterView, Role
 from weaklink.nemesis.faults.network import PartitionOptions, partition_fault
 from weaklink.nemesis.recorded.intervals import (

@@ -23,7 +23,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.search.shrinker.schedule_choices import (
+from weaklink.harness.search.shrink.schedule_choices import (
     MAX_SCHEDULE_CHOICES,
     shrink_schedule_choices,
 )

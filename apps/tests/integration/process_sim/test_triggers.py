@@ -16,7 +16,7 @@ from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 # A single-value store. The buggy version truncates its file before it writes the new value.

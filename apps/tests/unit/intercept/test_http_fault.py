@@ -19,7 +19,7 @@ from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
-from weaklink.harness.search.shrinker.simplification import generate_simpler_plans
+from weaklink.harness.search.shrink.simplification import generate_simpler_plans
 from weaklink.nemesis.actions import CLIENTS
 
 SCOPE = {"links": [["api", "store"]], "method": "POST", "path": "/items"}

@@ -23,8 +23,8 @@ from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.report.text.warnings import warn_uniform_failures
 from weaklink.harness.runner.building import generators
 from weaklink.harness.runner.building.build import assemble_test, load_plan
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.failing_run import make_failing_run
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.failing_run import make_failing_run
 
 FIXED_KEYS = {"name": "register", "writes_per_key": "unlimited"}
 BUSY_AFTER_FAULT: dict[str, Any] = {"time_limit": "6s", "concurrency": 12}

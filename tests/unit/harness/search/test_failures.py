@@ -14,7 +14,7 @@ from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import FAILURES_FILE
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
-from weaklink.harness.search.shrink import ShrinkResult
+from weaklink.harness.search.shrink.saved_run import ShrinkResult
 
 PLAN = load_plan({"name": "one", "system": "toy", "workload": "register"})
 LOST = "toy: linearizable: a write is lost"

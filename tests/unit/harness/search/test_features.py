@@ -24,9 +24,9 @@ from weaklink.harness.search.random_plans.features import (
     list_used_features,
 )
 from weaklink.harness.search.search_space import _describe_features, describe_search_space
-from weaklink.harness.search.shrinker import shrink_run
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.failing_run import FailingRun
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.failing_run import FailingRun
+from weaklink.harness.search.shrink.shrinker import shrink_run
 
 
 def make_plan(fuzz: Any = None, nemesis: Any = (), **options: Any) -> Plan:

@@ -19,7 +19,7 @@ from weaklink.harness.runner.building.plan_builder import find_plan_errors
 from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 from weaklink.nemesis.runtime.file_operations import FileOperation
 from weaklink.nemesis.runtime.triggers import (

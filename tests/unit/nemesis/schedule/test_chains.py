@@ -15,7 +15,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 
 FIRST = {"fault": "partition", "label": "old", "targets": "leader", "at": "1s", "duration": "1s"}
 CHAIN = (

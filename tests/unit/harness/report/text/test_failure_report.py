@@ -35,7 +35,7 @@ from weaklink.harness.results.run_result import compare_with_expected
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.search.shrinker import describe_removals
+from weaklink.harness.search.shrink.shrinker import describe_removals
 
 PLAN = Plan(
     "stale",

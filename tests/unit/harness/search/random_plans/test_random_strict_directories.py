@@ -11,8 +11,8 @@ from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
-from weaklink.harness.search.shrinker import shrink_run
-from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.shrinker import shrink_run
 
 POWER_FAILURE = {
     "system": {"name": "redis", "fsync": "always"},

@@ -17,11 +17,11 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.search.shrink import _GuestTrialRunner
-from weaklink.harness.search.shrinker import shrink_run
-from weaklink.harness.search.shrinker.explicit_faults import get_targets
-from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
-from weaklink.harness.search.shrinker.plan_times import get_fault_end, get_fault_start
+from weaklink.harness.search.shrink.explicit_faults import get_targets
+from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.plan_times import get_fault_end, get_fault_start
+from weaklink.harness.search.shrink.saved_run import _GuestTrialRunner
+from weaklink.harness.search.shrink.shrinker import shrink_run
 from weaklink.nemesis.targets import list_names
 
 RACE_TIME = 6 * SECOND
@@ -99,7 +99,7 @@ def test_error_is_raised_only_if_no_candidate_can_run(
             )
         return SimpleNamespace(results={})
 
-    monkeypatch.setattr("weaklink.harness.search.shrink.run_plan", run_plan)
+    monkeypatch.setattr("weaklink.harness.search.shrink.saved_run.run_plan", run_plan)
     with nullcontext() if finished_runs else pytest.raises(InfrastructureError, match="server"):
         for _ in range(5):
             assert trials(original.plan) is None

@@ -17,10 +17,10 @@ from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.search.shrink import _TrialRunner, choose_time_limit
-from weaklink.harness.search.shrinker import shrink_run
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.saved_run import _TrialRunner, choose_time_limit
+from weaklink.harness.search.shrink.shrinker import shrink_run
 from weaklink.nemesis.actions import TRIGGER_NODE
 
 BASE = {"system": "raft", "driver": "live", "workload": "register", "time_limit": "62s"}

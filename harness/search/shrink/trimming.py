@@ -13,9 +13,9 @@ from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.building.safe_settings import change_settings
 from weaklink.harness.search.random_plans.boundary_values import sample_low_thresholds
 from weaklink.harness.search.random_plans.system_settings import find_thresholds, is_bundled
-from weaklink.harness.search.shrinker.explicit_ops import find_counterexample_ops
-from weaklink.harness.search.shrinker.failing_run import FailingRun, get_failure_time
-from weaklink.harness.search.shrinker.plan_times import (
+from weaklink.harness.search.shrink.explicit_ops import find_counterexample_ops
+from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
+from weaklink.harness.search.shrink.plan_times import (
     MIN_TIME_LIMIT,
     estimate_latest_end,
     floor_to_ms,
@@ -24,7 +24,7 @@ from weaklink.harness.search.shrinker.plan_times import (
     shift_times,
     truncate_plan,
 )
-from weaklink.harness.search.shrinker.randomness import duplicate_all_messages, enable_reseeding
+from weaklink.harness.search.shrink.randomness import duplicate_all_messages, enable_reseeding
 
 WARMUP_TIME = SECOND  # Time for the cluster to start before the first fault.
 FAILURE_SLACK = SECOND // 2  # Kept after a failure, which may occur later in the next run.

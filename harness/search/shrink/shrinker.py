@@ -36,35 +36,35 @@ from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.runner.building.safe_settings import flatten_options
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.random_plans.features import SPELLINGS, list_spellings
-from weaklink.harness.search.shrinker.deletion import (
+from weaklink.harness.search.shrink.deletion import (
     ProbabilisticDeletion,
     estimate_fault_priors,
     estimate_op_priors,
     merge_faults,
 )
-from weaklink.harness.search.shrinker.episodes import (
+from weaklink.harness.search.shrink.episodes import (
     list_episode_excerpts,
     replace_episodes_with_timers,
 )
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.explicit_ops import MAX_SCHEDULED_OPS, make_ops_explicit
-from weaklink.harness.search.shrinker.failing_run import FailingRun, Reproducer, ShrinkPass
-from weaklink.harness.search.shrinker.live_excerpts import (
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_ops import MAX_SCHEDULED_OPS, make_ops_explicit
+from weaklink.harness.search.shrink.failing_run import FailingRun, Reproducer, ShrinkPass
+from weaklink.harness.search.shrink.live_excerpts import (
     list_damage_excerpts,
     list_excerpts,
     split_tasks_from_faults,
     truncate_live_run,
 )
-from weaklink.harness.search.shrinker.plan_times import MIN_TIME_LIMIT, floor_to_ms
-from weaklink.harness.search.shrinker.randomness import (
+from weaklink.harness.search.shrink.plan_times import MIN_TIME_LIMIT, floor_to_ms
+from weaklink.harness.search.shrink.randomness import (
     check_invariants_often,
     perturb_randomness,
     stabilize_randomness,
 )
-from weaklink.harness.search.shrinker.simplification import relax_directories, simplify_config
-from weaklink.harness.search.shrinker.spellings import SpellingDeletion
-from weaklink.harness.search.shrinker.stall_narrowing import narrow_stalls
-from weaklink.harness.search.shrinker.trimming import (
+from weaklink.harness.search.shrink.simplification import relax_directories, simplify_config
+from weaklink.harness.search.shrink.spellings import SpellingDeletion
+from weaklink.harness.search.shrink.stall_narrowing import narrow_stalls
+from weaklink.harness.search.shrink.trimming import (
     FAILURE_SLACK,
     is_short,
     lower_rate,

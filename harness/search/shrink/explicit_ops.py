@@ -11,9 +11,9 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import PinnedClients, Plan, ScheduledOp
 from weaklink.harness.runner.building.workload_builder import build_plan_workload
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.failing_run import FailingRun
-from weaklink.harness.search.shrinker.plan_times import floor_to_ms, truncate_plan
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.failing_run import FailingRun
+from weaklink.harness.search.shrink.plan_times import floor_to_ms, truncate_plan
 
 MAX_SCHEDULED_OPS = 3_000  # The most operations that a plan may list.
 

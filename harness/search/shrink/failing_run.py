@@ -16,8 +16,8 @@ from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.findings import find_crash_time
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.random_plans.features import list_spellings
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults, get_targets
-from weaklink.harness.search.shrinker.plan_times import get_fault_end, get_fault_start
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults, get_targets
+from weaklink.harness.search.shrink.plan_times import get_fault_end, get_fault_start
 from weaklink.nemesis.catalog import STALL
 from weaklink.nemesis.targets import list_names
 

@@ -62,10 +62,10 @@ from weaklink.harness.runner.reproduction.repro_command import format_repro_comm
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
-from weaklink.harness.search.shrinker import describe_removals, shrink_run
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.failing_run import FailingRun, make_failing_run
-from weaklink.harness.search.shrinker.schedule_choices import shrink_schedule_choices
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.schedule_choices import shrink_schedule_choices
+from weaklink.harness.search.shrink.shrinker import describe_removals, shrink_run
 from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.

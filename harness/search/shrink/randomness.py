@@ -11,8 +11,8 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.random_plans import RESEED_OPTIONS
-from weaklink.harness.search.shrinker.failing_run import FailingRun
-from weaklink.harness.search.shrinker.plan_times import round_times, shift_times
+from weaklink.harness.search.shrink.failing_run import FailingRun
+from weaklink.harness.search.shrink.plan_times import round_times, shift_times
 
 SHRINK_CHECK_EVERY = 5  # Simulator events between two invariant checks.
 

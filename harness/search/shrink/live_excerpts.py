@@ -7,9 +7,9 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.search.shrinker.explicit_faults import get_targets
-from weaklink.harness.search.shrinker.failing_run import FailingRun, get_failure_time
-from weaklink.harness.search.shrinker.plan_times import (
+from weaklink.harness.search.shrink.explicit_faults import get_targets
+from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
+from weaklink.harness.search.shrink.plan_times import (
     LIVE_MARGIN,
     floor_to_ms,
     get_fault_end,
@@ -17,7 +17,7 @@ from weaklink.harness.search.shrinker.plan_times import (
     round_times,
     shift_times,
 )
-from weaklink.harness.search.shrinker.trimming import truncate_after_failure
+from weaklink.harness.search.shrink.trimming import truncate_after_failure
 from weaklink.nemesis.catalog import CORRUPT_FILE, MAINTENANCE
 from weaklink.nemesis.targets import NodeSetTarget, name_nodes
 

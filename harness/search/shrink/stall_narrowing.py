@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos, serialize_duration
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults, get_targets
-from weaklink.harness.search.shrinker.failing_run import FailingRun, get_failure_time
-from weaklink.harness.search.shrinker.plan_times import floor_to_ms, get_fault_end, get_fault_start
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults, get_targets
+from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
+from weaklink.harness.search.shrink.plan_times import floor_to_ms, get_fault_end, get_fault_start
 from weaklink.nemesis.catalog import STALL
 from weaklink.nemesis.targets import NodeSetTarget, dump_targets, list_names, name_nodes
 

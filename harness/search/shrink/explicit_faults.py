@@ -15,7 +15,7 @@ from weaklink.harness.base.file_globs import generalize_path
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
-from weaklink.harness.search.shrinker.plan_times import (
+from weaklink.harness.search.shrink.plan_times import (
     LIVE_MARGIN,
     TRIGGER_SLACK,
     floor_to_ms,

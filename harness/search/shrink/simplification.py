@@ -19,10 +19,10 @@ from weaklink.harness.search.random_plans.cluster_config import (
     can_resize_cluster,
 )
 from weaklink.harness.search.random_plans.system_settings import list_tuning_options
-from weaklink.harness.search.shrinker.explicit_faults import omit_keys
-from weaklink.harness.search.shrinker.explicit_ops import has_explicit_ops
-from weaklink.harness.search.shrinker.failing_run import FailingRun
-from weaklink.harness.search.shrinker.plan_times import round_times
+from weaklink.harness.search.shrink.explicit_faults import omit_keys
+from weaklink.harness.search.shrink.explicit_ops import has_explicit_ops
+from weaklink.harness.search.shrink.failing_run import FailingRun
+from weaklink.harness.search.shrink.plan_times import round_times
 
 
 def simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:

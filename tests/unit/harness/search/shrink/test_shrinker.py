@@ -33,10 +33,10 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans.system_settings import find_thresholds
-from weaklink.harness.search.shrinker import shrink_run
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.explicit_ops import make_ops_explicit
-from weaklink.harness.search.shrinker.failing_run import FailingRun
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.explicit_ops import make_ops_explicit
+from weaklink.harness.search.shrink.failing_run import FailingRun
+from weaklink.harness.search.shrink.shrinker import shrink_run
 
 FAULTS = [
     {

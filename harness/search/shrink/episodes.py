@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.search.shrinker.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrinker.failing_run import FailingRun
-from weaklink.harness.search.shrinker.plan_times import floor_to_ms
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
+from weaklink.harness.search.shrink.failing_run import FailingRun
+from weaklink.harness.search.shrink.plan_times import floor_to_ms
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.episodes import find_episode_at, find_episodes
 

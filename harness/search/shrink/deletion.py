@@ -16,9 +16,9 @@ from weaklink.harness.base.durations import SECOND, serialize_duration
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.plans import plan_info
-from weaklink.harness.search.shrinker.explicit_ops import find_counterexample_ops
-from weaklink.harness.search.shrinker.failing_run import FailingRun, get_failure_time
-from weaklink.harness.search.shrinker.plan_times import (
+from weaklink.harness.search.shrink.explicit_ops import find_counterexample_ops
+from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
+from weaklink.harness.search.shrink.plan_times import (
     estimate_latest_end,
     get_fault_end,
     get_fault_start,
