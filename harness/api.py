@@ -11,32 +11,26 @@ from typing import Any
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.describe.plan_info import simulates_user_code
+from weaklink.harness.build.libraries import prepare_dependencies, prepare_packages
+from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.executors.batch import list_runs, run_in_parallel, run_with_overrides
+from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.executors.subprocess_run import run_in_subprocess, run_in_user_namespace
 from weaklink.harness.interactive.cluster import Cluster
 from weaklink.harness.interactive.system_loader import load_system
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import build_tree
+from weaklink.harness.publishing.matrices import MatrixCollector, MatrixResult
+from weaklink.harness.publishing.reports import refresh_index
+from weaklink.harness.results.repro_command import format_current_command, format_repro_command
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.building.libraries import prepare_dependencies, prepare_packages
-from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.executors.execution import ExecutorConfig
-from weaklink.harness.runner.executors.subprocess_run import (
-    run_in_subprocess,
-    run_in_user_namespace,
-)
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_info import simulates_user_code
-from weaklink.harness.runner.publishing.matrices import MatrixCollector, MatrixResult
-from weaklink.harness.runner.publishing.reports import refresh_index
-from weaklink.harness.runner.reproduction.repro_command import (
-    format_current_command,
-    format_repro_command,
-)
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 
 def run(

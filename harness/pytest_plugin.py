@@ -19,8 +19,8 @@ import pytest
 
 if TYPE_CHECKING:
     from weaklink.harness.interactive.cluster import Cluster
+    from weaklink.harness.publishing.matrices import MatrixResult
     from weaklink.harness.results.run_result import RunResult
-    from weaklink.harness.runner.publishing.matrices import MatrixResult
 
 
 class WeaklinkFixture:

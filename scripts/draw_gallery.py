@@ -21,6 +21,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.transactions.explanation import ORDER_SUFFIXES
+from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.check.history_check import HistoryCheck
 from weaklink.harness.cli.commands.check import parse_check_options
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckResult
@@ -29,10 +31,8 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ELEMENTS_PLOT, STATES_PLOT, write_anomaly_plots
 from weaklink.harness.report.fault_bands import list_background_bands
 from weaklink.harness.report.text.warnings import RenderErrorLog
-from weaklink.harness.runner.checking.history_check import HistoryCheck
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 ROOT = Path(__file__).parents[1]
 INDEX_PAGE = ROOT / "docs/reference/gallery.md"

@@ -69,25 +69,25 @@ IO_BOUNDARY = (
     "weaklink.harness.interactive",
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.vm",
-    "weaklink.harness.runner.vm",
+    "weaklink.harness.run.guest_main",
     "weaklink.apps.simulation",
     "weaklink.harness.history.recorder",
-    "weaklink.harness.packages.installation",
-    "weaklink.harness.packages.installer_main",
-    "weaklink.harness.packages.inventory",
+    "weaklink.harness.machine.installer.installation",
+    "weaklink.harness.machine.installer.installer_main",
+    "weaklink.harness.machine.installer.inventory",
     "weaklink.apps.compose.compose_trial",
-    "weaklink.harness.runner.executors.dask_executor",
-    "weaklink.harness.runner.executors.descendants",
-    "weaklink.harness.runner.checking.history_check",
-    "weaklink.harness.runner.doctor.host_probes",
-    "weaklink.harness.runner.checking.limited_process",
-    "weaklink.harness.runner.executors.process_pool",
-    "weaklink.harness.runner.executors.remote_task",
-    "weaklink.harness.runner.driving",
-    "weaklink.harness.runner.run",
-    "weaklink.harness.runner.saving",
-    "weaklink.harness.runner.publishing.github_api",
-    "weaklink.harness.runner.publishing.web_browser",
+    "weaklink.harness.executors.dask_executor",
+    "weaklink.harness.check.descendants",
+    "weaklink.harness.check.history_check",
+    "weaklink.harness.machine.doctor.host_probes",
+    "weaklink.harness.check.limited_process",
+    "weaklink.harness.executors.process_pool",
+    "weaklink.harness.executors.remote_task",
+    "weaklink.harness.run.driving",
+    "weaklink.harness.run.run_plan",
+    "weaklink.harness.run.saving",
+    "weaklink.harness.publishing.github_api",
+    "weaklink.harness.publishing.web_browser",
     "weaklink.harness.search.campaign",
     "weaklink.apps.sweep.scenario.browser_prompt",
     "weaklink.apps.sweep.scenario.command",
@@ -154,8 +154,9 @@ def test_every_harness_and_nemesis_package_belongs_to_a_layer_or_lists_its_impor
     layers = [layer for contract in contracts for layer in contract.get("layers", ())]
     listed = {name for layer in layers for name in re.split(" [|:] ", layer)}
     listed |= {name for contract in contracts for name in contract.get("protected_modules", ())}
-    assert import_graph().find_children("weaklink.harness") <= listed
-    assert import_graph().find_children("weaklink.nemesis") <= listed
+    split_packages = {"weaklink.harness", "weaklink.harness.machine", "weaklink.nemesis"}
+    for package in split_packages:
+        assert import_graph().find_children(package) <= listed | split_packages
 
 
 # The files that may spell out the names of faults. All others ask nemesis/catalog.py.
@@ -167,7 +168,7 @@ FILES_THAT_NAME_FAULTS = (
     "systems/databases/fault_groups.py",
     "systems/databases/*/guarantees.py",
     # Scenarios
-    "harness/runner/plans/maelstrom_plan.py",
+    "harness/build/maelstrom_plan.py",
     "harness/search/random_plans/*",
     # Words that users type
     "harness/base/synonyms.py",

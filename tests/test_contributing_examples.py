@@ -18,10 +18,10 @@ from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability import test_oracle
 from tests.unit.workloads import test_mutations
 from weaklink import MODELS, workloads
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.cli.definitions import inspecting
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.plan_builder import is_runnable
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis import catalog
 from weaklink.nemesis.faults import REGISTRY
 

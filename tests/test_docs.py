@@ -21,11 +21,11 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.support.paths import TREES, list_tracked_files
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.maelstrom_plan import MaelstromFlags, plan_from_flags
+from weaklink.harness.build.plan_builder import find_plan_errors
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags, plan_from_flags
 
 ROOT = Path(__file__).parents[1]
 PAGES = [page for tree in TREES for page in (*tree.glob("*.md"), *tree.glob("docs/**/*.md"))]

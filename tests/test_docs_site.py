@@ -17,9 +17,9 @@ from docs.site.shared_rows import link_repeated_rows, move_common_rows
 from tests.support.paths import ROOT
 from weaklink import systems, workloads
 from weaklink.harness.base.options import Duration, compile_shape
+from weaklink.harness.build.describe.plan_schema import plan_json_schema
 from weaklink.harness.cli.app import app
 from weaklink.harness.plan.json_schema import SchemaBuilder
-from weaklink.harness.runner.plans.plan_schema import plan_json_schema
 from weaklink.nemesis.faults import REGISTRY as FAULTS
 
 

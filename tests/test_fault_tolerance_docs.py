@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.plan_builder import is_runnable
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis.catalog import CUSTOM, FAULT_ALIASES, get_fault_type
 from weaklink.nemesis.faults import REGISTRY

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.support.paths import ROOT
 from weaklink.harness.base import input_limits
+from weaklink.harness.drivers.vm.replay import bundle
 from weaklink.harness.plan import env_files, fuzz_options, matrix, schema
 from weaklink.harness.results import run_directory
-from weaklink.harness.runner.vm import bundle
 
 
 def test_table_has_the_limits_of_the_code() -> None:

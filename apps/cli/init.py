@@ -13,7 +13,7 @@ from weaklink.apps.scaffold.starter_plan import StarterPlan, draft_command_plan
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.runner.reproduction.repro_command import executable_name
+from weaklink.harness.results.repro_command import executable_name
 
 
 def init_plan(command: Sequence[str], output: Path) -> int:

@@ -9,12 +9,12 @@ from msgspec.structs import asdict, replace
 from weaklink.apps.simulation.controller_protocol import DebuggedPlan
 from weaklink.harness.base.durations import Nanos, parse_duration_flag
 from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.build.describe.plan_info import driver_kind
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.plans.plan_info import driver_kind
-from weaklink.harness.runner.reproduction.replay import ReplaySetup
+from weaklink.harness.run.replay import ReplaySetup
 
 
 def add_breakpoint(replay: ReplaySetup, node: str, time_text: str) -> ReplaySetup:

@@ -24,7 +24,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.reproduction.repro_command import format_accept_command
+from weaklink.harness.results.repro_command import format_accept_command
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import (
     CampaignStarted,

@@ -8,13 +8,10 @@ from weaklink.apps.intercept.steps import DISK
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.build.external_validation import check_connection_fault, explain_no_relays
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.external_validation import (
-    check_connection_fault,
-    explain_no_relays,
-)
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import HTTP, STEP
 from weaklink.nemesis.validation.kinds import iter_known_faults

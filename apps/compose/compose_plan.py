@@ -14,11 +14,11 @@ from weaklink.apps.compose.container_spec import EntryChoice
 from weaklink.apps.plan_sections import COMMAND
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.base.options import OptionError, OptionErrors
+from weaklink.harness.build.components import create_system, system_spec
 from weaklink.harness.interactive.system_loader import load_system
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import MAX_NAME_LENGTH, RESERVED_NAMES, ComponentSpec
 from weaklink.harness.plan.yaml_source import FieldOverride, list_top_level_keys
-from weaklink.harness.runner.building.components import create_system, system_spec
 
 if TYPE_CHECKING:
     from weaklink.apps.scaffold.container_plan import ContainerDraft

@@ -21,13 +21,13 @@ from weaklink.apps.compose.system import ComposeSystem
 from weaklink.apps.sweep.scenario.stores.discovery import create_server_reader
 from weaklink.apps.sweep.scenario.stores.tables import StoreAccessError, StoreReader
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build import components
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
+from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building import components
-from weaklink.harness.runner.executors.process_pool import imap_unordered
 from weaklink.nemesis.actions import CONNECTIONS
 
 LOGIN_ATTEMPTS = 4

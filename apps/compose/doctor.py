@@ -9,9 +9,9 @@ from weaklink.apps.compose.containers.leftovers import DeadProject, find_dead_pr
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
+from weaklink.harness.machine.doctor.host_capabilities import FeatureStatus, ProbeResults
+from weaklink.harness.machine.doctor.host_probes import LOCAL_HOST, HostReport, examine_host
 from weaklink.harness.plan.ssh_target import SshOptions
-from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, ProbeResults
-from weaklink.harness.runner.doctor.host_probes import LOCAL_HOST, HostReport, examine_host
 
 CONTAINERS_GROUP = "Containers"
 # The name of each row, and its probe. A probe's detail says how to fix a failure.

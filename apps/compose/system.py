@@ -55,6 +55,7 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
+from weaklink.harness.build.external_validation import SupportsDriverCheck
 from weaklink.harness.clients.request_rendering import check_placeholders, render_text
 from weaklink.harness.clients.requests import CommandArgv, HttpRequest, ServiceRequest
 from weaklink.harness.clients.services import RequestTarget
@@ -71,7 +72,6 @@ from weaklink.harness.interfaces.external_system import (
     node_url,
 )
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.external_validation import SupportsDriverCheck
 from weaklink.nemesis.actions import (
     Backup,
     BumpClock,

@@ -15,17 +15,17 @@ from weaklink.apps.services.building.workload_builder import ApplicationWorkload
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.build.build import build_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import first_clause
-from weaklink.harness.runner.building.build import build_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.executors.execution import ExecutorConfig
-from weaklink.harness.runner.executors.subprocess_run import run_timeout
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.fuzz_support import FuzzSupport
 from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory

@@ -25,7 +25,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.runner.reproduction.repro_command import format_current_command
+from weaklink.harness.results.repro_command import format_current_command
 from weaklink.nemesis.actions import (
     Action,
     ActionResult,

@@ -29,13 +29,13 @@ from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.interpreter import skip_httpx_command_line, tune_interpreter
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.base.project_imports import protect_own_imports
+from weaklink.harness.build import build
+from weaklink.harness.build.assembler import create_assembler
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverCommand, DriverStatus
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.assembler import create_assembler
 
 skip_httpx_command_line()  # The fork server imports httpx after this module, and before `main`.
 

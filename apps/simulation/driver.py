@@ -93,8 +93,8 @@ PRELOADED_PACKAGES = (
     "weaklink.apps.simulation.backend.cluster",
     "weaklink.apps.simulation.provider",
     "weaklink.apps.services.building.assembler",
-    "weaklink.harness.runner.building.driver_options",
-    "weaklink.harness.runner.building.external_validation",
+    "weaklink.harness.build.driver_options",
+    "weaklink.harness.build.external_validation",
 )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.runner.doctor.host_capabilities import DRIVERS_GROUP, SHIMS, HostFeature
+from weaklink.harness.machine.doctor.host_capabilities import DRIVERS_GROUP, SHIMS, HostFeature
 
 NATIVE_SIMULATION = HostFeature(
     DRIVERS_GROUP,

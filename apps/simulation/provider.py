@@ -10,6 +10,7 @@ from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.plan_sections import get_session, has_python_code
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.build.driver_providers import DriverProvider
 from weaklink.harness.interactive.protocol import (
     ClusterSetup,
     SessionInput,
@@ -20,7 +21,6 @@ from weaklink.harness.interfaces.driver import Driver, select_driver
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.driver_providers import DriverProvider
 from weaklink.nemesis.faults import REGISTRY as FAULTS
 
 # The simulated controller preloads these for a plan with Python code.

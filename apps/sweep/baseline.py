@@ -28,13 +28,13 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build import build
+from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import EVIDENCE_CHECK, RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.case_source import PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import FailureFound, SearchEvent, SearchNotice

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from weaklink.apps.sweep.result import SweepResult
 from weaklink.apps.sweep.runs import PlannedSweepRun
+from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.campaign import Campaign, CampaignOptions, RunTask
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment
 from weaklink.harness.search.events import SearchEvent

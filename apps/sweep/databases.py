@@ -12,8 +12,8 @@ from weaklink.apps.compose.system import ComposeSystem
 from weaklink.apps.intercept.steps import StepEvent, StepKind
 from weaklink.apps.plan_sections import SweepSection
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 
 _VOLATILE = (
     "it does not report `appendonly yes` and `appendfsync always`, so a write may be acknowledged "

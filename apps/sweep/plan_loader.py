@@ -9,10 +9,10 @@ from weaklink.apps.compose.compose_plan import derive_compose_plan, is_compose_f
 from weaklink.apps.compose.container_spec import EntryChoice
 from weaklink.apps.sweep.command_workload import remove_dependent_properties, replace_workload
 from weaklink.harness.base.errors import PlanWarning, UserError
+from weaklink.harness.build.plan_builder import PlanBuilder
+from weaklink.harness.build.plan_loader import PlanOverrides, find_plan_files
 from weaklink.harness.plan.parser import PlanDraft, expand_matrix
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.plan_builder import PlanBuilder
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_plan_files
 
 
 def load_sweep_plan(

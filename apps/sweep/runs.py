@@ -26,7 +26,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.reproduction.repro_command import executable_name, format_env_prefix
+from weaklink.harness.results.repro_command import executable_name, format_env_prefix
 from weaklink.harness.search.case_source import PlannedRun
 
 # A session ends automatically. These limits only determine when its worker is given up.

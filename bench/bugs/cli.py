@@ -18,15 +18,14 @@ from bench.bugs.search import TrialLog, TrialSummary
 from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.build import plan_loader, seeded_bugs
+from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli.terminal import echo
+from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building import seeded_bugs
-from weaklink.harness.runner.building.plan_builder import is_runnable
-from weaklink.harness.runner.executors.process_pool import imap_unordered
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.reproduction.repro_command import executable_name
+from weaklink.harness.results.repro_command import executable_name
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.systems import SEEDED_BUG_MODULES as SYSTEM_BUGS
 

@@ -22,8 +22,8 @@ from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 # Bugs that the first search detects in fewer than QUICK_HIT_TRIALS trials are cheap enough to

@@ -17,10 +17,10 @@ from msgspec import to_builtins
 from bench.bugs import cli, search
 from bench.bugs.search import BugTrial
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.interfaces.workload import CORRECT
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors.process_pool import imap_unordered
 
 BUG_SEED = 1
 

@@ -20,7 +20,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, Thresholds
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.run.run_plan import run_plan
 
 PAGE_PATH = Path(__file__).resolve().parents[2] / "docs" / "findings" / "isolation-levels.md"
 KILL_FAULT = ComponentSpec(

@@ -23,12 +23,12 @@ from bench.bugs.search import inject_bug
 from bench.mutants.comparison import SeededBugRef
 from bench.mutants.sample import FAULT_FREE_PLANS, ROOT
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_plans_for_system
 from weaklink.harness.interfaces.workload import CORRECT
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_plans_for_system
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search import random_plans
 from weaklink.harness.search.random_plans import FuzzStrategy
 from weaklink.systems import SEEDED_BUG_MODULES

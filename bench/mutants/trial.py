@@ -85,8 +85,8 @@ def _import_runner_module(package: str, name: str) -> ModuleType:
 
 def _search(request: TrialRequest) -> Detection | None:
     from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-    from weaklink.harness.runner.run import run_plan
-    from weaklink.harness.runner.run_options import RunOptions
+    from weaklink.harness.run.options import RunOptions
+    from weaklink.harness.run.run_plan import run_plan
     from weaklink.harness.search.random_plans import generate_plan, select_base_plans
 
     load_plan = _import_runner_module("building", "build").load_plan

@@ -21,6 +21,10 @@ from weaklink.harness import api, generator as gen
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build import build
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
 from weaklink.harness.history.node_state import NodeId
@@ -33,12 +37,8 @@ from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.matrix_record import PLOT_FILE, CellLabels
 from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 ROOT = Path(__file__).resolve().parents[2]
 PLANS_DIR = ROOT / "bench" / "papers" / "plans"

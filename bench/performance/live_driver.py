@@ -19,6 +19,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.build import components
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import INFO, OK, Op, invoke
@@ -29,7 +30,6 @@ from weaklink.harness.interfaces.driver import (
     StopCommand,
     SystemSpec,
 )
-from weaklink.harness.runner.building import components
 
 ECHO_SYSTEM = "echo_system:system"
 ECHO_SYSTEM_DIR = Path(__file__).resolve().parents[2] / "tests/support/standalone"

@@ -26,12 +26,12 @@ from msgspec.structs import replace
 from bench.bugs import cli, search
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
+from weaklink.harness.build import build
+from weaklink.harness.build.seeded_bugs import without_bug
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.seeded_bugs import without_bug
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults

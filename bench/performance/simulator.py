@@ -14,6 +14,7 @@ from msgspec import Struct
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.build import components
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.node_state import NodeState
@@ -27,7 +28,6 @@ from weaklink.harness.interfaces.driver import (
 )
 from weaklink.harness.interfaces.state_machine import Effect, Send
 from weaklink.harness.interfaces.system import StateMachineSystem
-from weaklink.harness.runner.building import components
 
 MESSAGES_IN_FLIGHT = 10
 

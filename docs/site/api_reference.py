@@ -14,7 +14,7 @@ import weaklink
 
 # Section title -> prefixes of the modules that define its names. The first match applies.
 SECTIONS = {
-    "Running plans": ("harness.api", "harness.interactive", "harness.runner"),
+    "Running plans": ("harness.api", "harness.interactive", "harness.run"),
     "Searches": ("harness.search",),
     "Histories": ("harness.history", "harness.results"),
     "Models": ("checker.models",),

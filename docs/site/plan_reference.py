@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from docs.site.markdown import format_table
+from weaklink.harness.build.describe.plan_schema import plan_json_schema
 from weaklink.harness.plan.json_schema import VARIABLE, VARIABLE_PATTERN, JsonSchema
-from weaklink.harness.runner.plans.plan_schema import plan_json_schema
 
 _INTRODUCTION = """\
 A *duration* is a number of seconds, or a string with units such as `500ms` or `1m30s`. Any scalar

@@ -14,9 +14,9 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.publishing.matrices import MatrixResult
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.results.matrix_record import CSV_FILE, PAGE_FILE, PLOT_FILE, MatrixRun
-from weaklink.harness.runner.publishing.matrices import MatrixResult
 
 
 def format_matrix_summary(matrix: MatrixResult) -> str:

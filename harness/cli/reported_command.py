@@ -47,7 +47,7 @@ class ReportedCommand(CommandWithExamples):
             return exit_code
 
     def _track(self, params: Mapping[str, Any]) -> AbstractContextManager[None]:
-        from weaklink.harness.runner.publishing.reports import track_command
+        from weaklink.harness.publishing.reports import track_command
 
         return track_command(str(self.name), params["results_dir"], params["junit_xml"])
 
@@ -57,10 +57,10 @@ class ReportedCommand(CommandWithExamples):
 
         from hashlib import sha256
 
+        from weaklink.harness.executors.execution import parse_shard
         from weaklink.harness.history.formatting import join_truncated
+        from weaklink.harness.publishing.reports import track_shard
         from weaklink.harness.results.job_status import ShardedCommand
-        from weaklink.harness.runner.executors.execution import parse_shard
-        from weaklink.harness.runner.publishing.reports import track_shard
 
         number, count = parse_shard(params["shard"])
         plans = params.get("plans") or params.get("names") or [params["plan"]]

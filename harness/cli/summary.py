@@ -18,6 +18,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.log import is_quiet, is_verbose
+from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.cli.layout import (
     STATUS_COLORS,
     TEXT_WIDTH,
@@ -32,7 +33,7 @@ from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.interfaces.checker import Verdict, format_log_excerpts
 from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.packages.spec import format_packages
+from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
 from weaklink.harness.report.text.coverage_table import format_coverage
@@ -48,6 +49,11 @@ from weaklink.harness.report.text.warnings import (
 )
 from weaklink.harness.results.error_findings import find_crash_cause
 from weaklink.harness.results.replay_result import ReplayStatus
+from weaklink.harness.results.repro_command import (
+    format_pack_command,
+    format_replay_command,
+    format_report_command,
+)
 from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     FAILURE_REPORT_FILE,
@@ -62,12 +68,6 @@ from weaklink.harness.results.run_result import (
     append_cause,
     capitalize_sentence,
     select_new_failures,
-)
-from weaklink.harness.runner.plans.plan_info import describe_system
-from weaklink.harness.runner.reproduction.repro_command import (
-    format_pack_command,
-    format_replay_command,
-    format_report_command,
 )
 
 # The statement of the ZooKeeper checker already names these models, in other words.

@@ -13,6 +13,8 @@ from typing import NoReturn
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WeaklinkError, describe_exception
+from weaklink.harness.build.driver_providers import DRIVER_PROVIDERS
+from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.interactive.frontend_session import open_frontend_session
 from weaklink.harness.interactive.gateway import Gateway
 from weaklink.harness.interactive.protocol import (
@@ -26,8 +28,6 @@ from weaklink.harness.interactive.session import BaseClusterSession, build_confi
 from weaklink.harness.interfaces.driver import select_driver
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import all_node_ids
-from weaklink.harness.runner.building.driver_providers import DRIVER_PROVIDERS
-from weaklink.harness.runner.building.packages import RunPackages
 
 PARENT_POLL_INTERVAL_S = 0.5
 

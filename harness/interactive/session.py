@@ -16,6 +16,7 @@ from weaklink.harness.base.errors import (
     describe_exception,
 )
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build import components
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.options import NetworkBackend
@@ -39,7 +40,6 @@ from weaklink.harness.interfaces.external_system import ExternalSystem, node_url
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
-from weaklink.harness.runner.building import components
 from weaklink.nemesis.actions import (
     CLIENTS,
     CONNECTIONS,

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.system_config import locate_errors
+from weaklink.harness.build.validation import check_driver
 from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.system_config import locate_errors
-from weaklink.harness.runner.building.validation import check_driver
 
 
 def load_system(draft: PlanDraft) -> tuple[Plan, System]:

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from weaklink.harness.packages.spec import is_older_version, to_version_numbers
+from weaklink.harness.machine.installer.spec import is_older_version, to_version_numbers
 
 # The task that writes many keys which no workload reads. A search also runs it while a node is
 # away, so that the node has to catch up from a snapshot.

@@ -190,7 +190,7 @@ def copy_with(component: Any, **attributes: Any) -> Any:
 class SeededVariant(Struct, frozen=True):
     """A variant of a system or workload with a seeded bug or a harmless change.
 
-    The variants are in bench/bugs/. Only runner/building/seeded_bugs.py and
+    The variants are in bench/bugs/. Only build/seeded_bugs.py and
     `python -m bench.bugs` load them. Checkers must not know that a variant is running.
 
     Attributes:

@@ -14,7 +14,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import Anomaly, CheckResult
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.workload import SystemInfo
-from weaklink.harness.packages.spec import InstalledPackage
+from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_result import CheckOutcome, primary_failures

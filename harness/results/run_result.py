@@ -33,7 +33,7 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.findings import Finding, FindingCode, list_remedies
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
-from weaklink.harness.packages.spec import InstalledPackage
+from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.results.error_findings import find_crash_cause
 from weaklink.harness.results.replay_result import ReplayResult

@@ -20,18 +20,18 @@ from weaklink.harness.base.options import (
     convert_options,
     dump_options,
 )
+from weaklink.harness.build.plan_loader import (
+    USER_PLANS_DIR,
+    list_bundled_roots,
+    may_declare_guarantees,
+    relative_to_cwd,
+)
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.migration import FORMAT_LINE, read_plan_format, reject_newer_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
 from weaklink.harness.results.run_directory import write_atomic
-from weaklink.harness.runner.plans.plan_loader import (
-    USER_PLANS_DIR,
-    list_bundled_roots,
-    may_declare_guarantees,
-    relative_to_cwd,
-)
 
 _CELL_SEPARATOR = " for the cell "
 _HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"

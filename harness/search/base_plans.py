@@ -9,13 +9,13 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.host_faults import explain_unavailable_fault
+from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
-from weaklink.harness.runner.building.host_faults import explain_unavailable_fault
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.guarantee_plans import BasePlans, find_guarantees, load_guarantee_plans
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.harness.search.random_plans.features import get_features
@@ -118,7 +118,7 @@ def exclude_missing_features(plan: Plan, *, is_local: bool) -> Plan:
     features = [feature for feature in get_features(system) if feature.since or feature.removed_in]
     if not features:
         return plan
-    from weaklink.harness.runner.doctor import host_probes
+    from weaklink.harness.machine.doctor import host_probes
 
     assert isinstance(system, ExternalSystem)
     version = ""

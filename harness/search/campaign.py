@@ -23,13 +23,23 @@ from weaklink.harness.base.errors import InfrastructureError, UserError, Weaklin
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.check.accepted_failures import (
+    list_all_signatures,
+    list_new_signatures,
+    list_violation_signatures,
+)
+from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
+from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.packages.client_libraries import LibraryConflictError
+from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.publishing.reports import write_reports
 from weaklink.harness.results import campaign_stats, failure_db
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
 from weaklink.harness.results.campaign_stats import PlanFileTally, is_deterministic
 from weaklink.harness.results.job_status import record_unsaved_results, stamp_workflow_run
+from weaklink.harness.results.repro_command import executable_name, format_repro_command
 from weaklink.harness.results.run_directory import (
     PLAN_FILE,
     delete_run_directory,
@@ -39,21 +49,7 @@ from weaklink.harness.results.run_directory import (
 )
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import TriageReport, load_triage
-from weaklink.harness.runner.checking.accepted_failures import (
-    list_all_signatures,
-    list_new_signatures,
-    list_violation_signatures,
-)
-from weaklink.harness.runner.executors.execution import (
-    ExecutorConfig,
-    as_run_result,
-    run_catching_errors,
-)
-from weaklink.harness.runner.executors.subprocess_run import run_timeout
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.publishing.reports import write_reports
-from weaklink.harness.runner.reproduction.repro_command import executable_name, format_repro_command
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.search.accepted_file import (
     AcceptanceScope,
     get_acceptance_scope,

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
+from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.interfaces.driver_kind import DriverKind
@@ -19,8 +21,6 @@ from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.guarantee_plans import is_always_tolerated
 from weaklink.nemesis.catalog import KILL, LOSE_UNSYNCED, get_fault_type

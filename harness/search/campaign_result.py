@@ -14,10 +14,10 @@ from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.gaps import Gap
+from weaklink.harness.publishing.matrices import MatrixResult
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.results.triage import TriageReport
-from weaklink.harness.runner.publishing.matrices import MatrixResult
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.nemesis.recorded.overlaps import FaultPair
 

@@ -7,11 +7,11 @@ from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 
+from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import AcceptanceScope
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.events import SearchEvent

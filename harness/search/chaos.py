@@ -8,13 +8,13 @@ from itertools import count
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.build import plan_loader
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.publishing.matrices import MatrixCollector
-from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import get_acceptance_scope
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import find_plans_not_run

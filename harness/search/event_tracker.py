@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from weaklink.harness.analysis.event_coverage import AimedFault, EventCoverage
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import candidate_triggers, parse_triggers
 

@@ -13,20 +13,20 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import (
+    change_settings,
+    find_safe_settings,
+    flatten_options,
+)
+from weaklink.harness.build.system_config import effective_system
 from weaklink.harness.plan.migration import add_former_outcomes, omit_former_defaults
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results import failure_db
 from weaklink.harness.results.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import MAX_EXAMPLES, FailureExample, FailureRecord
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import (
-    change_settings,
-    find_safe_settings,
-    flatten_options,
-)
-from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.search.accepted_file import AcceptanceScope, get_acceptance_scope
 from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,

@@ -12,6 +12,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.fatal_signals import may_be_refusal
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.external_system import ExternalSystem
@@ -20,8 +21,7 @@ from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.error_findings import error_to_finding, find_crash_cause
 from weaklink.harness.results.run_result import RunResult, compare_with_expected, first_clause
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import get_acceptance_scope
 from weaklink.harness.search.base_plans import (
     exclude_missing_features,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.kind import PlanKind, load_class
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.executors.execution import ExecutorConfig
 from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory
 
 

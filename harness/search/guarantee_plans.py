@@ -11,15 +11,15 @@ from msgspec import json
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError, suggest_spelling
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.libraries import prepare_dependencies
+from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.interfaces.system import StateMachineSystem, System, short_name
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import DEFAULT_NODES, Plan
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.building.libraries import prepare_dependencies
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import flatten_options
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
 
 class BasePlans(NamedTuple):

@@ -7,20 +7,20 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.options import OptionCode
+from weaklink.harness.build.plan_builder import PlanBuilder, is_runnable
+from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import (
+    change_settings,
+    explain_invalid_setting,
+    find_safe_settings,
+)
+from weaklink.harness.build.workload_support import list_runnable_workloads
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.guarantees import SettingRange
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.plan_builder import PlanBuilder, is_runnable
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import (
-    change_settings,
-    explain_invalid_setting,
-    find_safe_settings,
-)
-from weaklink.harness.runner.building.workload_support import list_runnable_workloads
-from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.random_plans import is_paced_by_measurement
 from weaklink.harness.search.random_plans.cluster_config import (
     list_cluster_sizes,

@@ -8,6 +8,6 @@ other nodes have served updates, and heals them.
 - `pacing` performs one, and learns from the clients' results when to continue.
 - `standard` has the episodes that `nemesis: standard` stands for.
 
-`harness/runner/building/episode_stage.py` adds what follows each visit: the service check, the
+`harness/build/episode_stage.py` adds what follows each visit: the service check, the
 reads of earlier writes, and the comparison of the replicas.
 """

@@ -67,7 +67,7 @@ _HOMES = {
     "harness.history.history": "History dump_jsonl",
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",
-    "harness.runner.publishing.matrices": "MatrixResult",
+    "harness.publishing.matrices": "MatrixResult",
     "harness.search.api": "chaos fuzz",
     "harness.search.campaign_result": "CampaignResult",
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"

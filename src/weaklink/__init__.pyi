@@ -132,8 +132,8 @@ from weaklink.harness.interfaces.system import (
     plugin as plugin,
 )
 from weaklink.harness.interfaces.workload import Workload as Workload
+from weaklink.harness.publishing.matrices import MatrixResult as MatrixResult
 from weaklink.harness.results.history_loader import load as load
-from weaklink.harness.runner.publishing.matrices import MatrixResult as MatrixResult
 from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
 from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
 from weaklink.harness.search.events import (

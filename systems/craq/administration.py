@@ -243,7 +243,7 @@ class CraqAdminClient:
         self._operation_id = 0
 
     def run(self, op: Op, now: Nanos) -> Generator[SendAndWait | Sleep, ReceivedReply | None, Op]:
-        """Send `op` to the managers until it is done or rejected (see harness.clients.coroutine)."""
+        """Send `op` to the managers until it is done or rejected (see clients/coroutine.py)."""
         self._operation_id += 1
         layout_version = 0
         started_value = None

@@ -33,7 +33,7 @@ from weaklink.harness.interfaces.server_settings import (
     SettingReason,
 )
 from weaklink.harness.interfaces.system import all_node_ids
-from weaklink.harness.packages.spec import matches_version
+from weaklink.harness.machine.installer.spec import matches_version
 from weaklink.systems.databases.options import DatabaseOptions
 
 OptionsT = TypeVar("OptionsT", bound=DatabaseOptions)

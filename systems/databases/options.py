@@ -28,7 +28,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.clients.declarations import OutcomeDeclarations
 from weaklink.harness.clients.redis import RedisCommands, check_command_forms
 from weaklink.harness.clients.request_rendering import ClientOperation
-from weaklink.harness.packages.spec import VersionText, is_older_version
+from weaklink.harness.machine.installer.spec import VersionText, is_older_version
 from weaklink.systems.databases.sql.operations import SqlIsolation
 
 PositiveInt = Annotated[int, Meta(ge=1)]

@@ -23,7 +23,7 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.clients.request_rendering import PLACEHOLDER_PATTERN
 from weaklink.harness.clients.requests import CommandArgv
-from weaklink.harness.packages.spec import PackageText
+from weaklink.harness.machine.installer.spec import PackageText
 from weaklink.systems.programs.client_config import ClientOptions
 from weaklink.systems.programs.cluster_steps import ClusterSteps, ProgramMembership
 

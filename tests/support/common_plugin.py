@@ -74,7 +74,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def probe_capabilities() -> dict[str, Any]:
     """Return this machine's capabilities, keyed by their names in `weaklink doctor`."""
     from weaklink.harness.drivers.live.platforms.capability_probe import probe_host
-    from weaklink.harness.runner.doctor import host_capabilities, vm_probes
+    from weaklink.harness.machine.doctor import host_capabilities, vm_probes
 
     rows = [*host_capabilities.evaluate_features(probe_host()), vm_probes.describe_vm_kernel()]
     return {row.name: row for row in rows}
@@ -162,7 +162,5 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     ) -> Iterator[Any]:
         return ((index, item, fn(item)) for index, item in enumerate(items))
 
-    monkeypatch.setattr(
-        "weaklink.harness.runner.executors.process_pool.poll_unordered", run_sequentially
-    )
+    monkeypatch.setattr("weaklink.harness.executors.process_pool.poll_unordered", run_sequentially)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])

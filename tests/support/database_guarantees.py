@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import change_settings, flatten_options
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues, SettingRange
 from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import change_settings, flatten_options
 from weaklink.systems import EXTERNAL_SYSTEMS
 
 DATABASES = sorted(set(EXTERNAL_SYSTEMS) - {"program", "services", "compose"})

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path, options_type
+from weaklink.harness.build.plan_builder import find_plan_errors
 from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
 
 
 def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[tuple[str, str]]:

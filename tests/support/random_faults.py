@@ -314,7 +314,7 @@ def run_stress_test(
     **interpreter_options: Any,
 ) -> StressRun:
     """Run one stress test, ending with a read of each of `final_keys` on each node."""
-    from weaklink.harness.runner.building.components import build_system
+    from weaklink.harness.build.components import build_system
 
     spec = SystemSpec(system_name, nodes, options or {})
     system = build_system(spec)

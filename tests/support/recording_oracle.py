@@ -19,6 +19,7 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from weaklink.harness.build.build import assemble_test
 from weaklink.harness.drivers.sim import simulator
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
 from weaklink.harness.drivers.sim.cluster import SimLink, SimNode
@@ -31,8 +32,7 @@ from weaklink.harness.interfaces.system import DelegatingSystem, StateMachineSys
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.recorded_steps import ValueFormatter
 from weaklink.harness.recording.recording import MessageOutcome, MessageRecord, Recording
-from weaklink.harness.runner.building.build import assemble_test
-from weaklink.harness.runner.driving import OpRecorder
+from weaklink.harness.run.driving import OpRecorder
 
 _FORMATTER = ValueFormatter(lambda value: value)
 

@@ -136,10 +136,10 @@ def _live_plans() -> dict[str, Any]:
 
 
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    from weaklink.harness.executors.execution import run_catching_errors
     from weaklink.harness.plan.parser import read_plan
     from weaklink.harness.report import attribution
-    from weaklink.harness.runner.executors.execution import run_catching_errors
-    from weaklink.harness.runner.run_options import Retention, RunOptions
+    from weaklink.harness.run.options import Retention, RunOptions
 
     checked: list[Any] = []
     for name, source in plans.items():
@@ -165,8 +165,8 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     from tests.unit.checker.test_golden_verdicts import GENERATED_CASES
     from weaklink import CasRegisterModel, History, LinearizabilityChecker, load
     from weaklink.checker.base.budget import default_budget
+    from weaklink.harness.check.check_suite import CheckSuite
     from weaklink.harness.results.run_result import compare_with_expected
-    from weaklink.harness.runner.checking.check_suite import CheckSuite
 
     results = {
         f"{kind}/{seed}": generate(Random(f"{kind}/{seed}"))

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
@@ -15,7 +16,6 @@ from weaklink.harness.report.page.page_data import PageData
 from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.results.run_result import compare_all_with_expected
-from weaklink.harness.runner.plans.plan_info import describe_system
 
 HOSTILE_TEXT = "</script><img src=x onerror=alert(1)>\"'<!--<script>\u2028 &amp; ü ∀"
 PLAN = Plan(name="example", system=ComponentSpec("raft"), workload=ComponentSpec("register"))

@@ -24,14 +24,14 @@ from weaklink.apps.services.building.workload_builder import (
     list_properties,
 )
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.build.assembler import RunAssembler
+from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.generator import Generator
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import Driver
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.runner.building.assembler import RunAssembler
-from weaklink.harness.runner.building.plan_builder import BuiltPlan
 
 
 class ApplicationAssembler(RunAssembler):

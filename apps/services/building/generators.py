@@ -10,12 +10,12 @@ from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.recovery import CustomOperationWatcher, OperationSample
 from weaklink.apps.services.properties.watch_periods import LIVE_LASTING_FAULT_WATCH
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.build.generators import GeneratorBuilder
 from weaklink.harness.generator.recovery import RecoveryObserver
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, RecoveryRule
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.generators import GeneratorBuilder
 
 
 class ApplicationGeneratorBuilder(GeneratorBuilder):

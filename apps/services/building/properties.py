@@ -30,11 +30,11 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
+from weaklink.harness.build.workload_builder import try_build
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.workload_builder import try_build
 
 
 def build_properties(

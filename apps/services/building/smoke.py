@@ -18,12 +18,7 @@ from weaklink.harness.history.op import FAIL
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.results.run_result import EVIDENCE_CHECK
-from weaklink.harness.runner.smoke import (
-    SmokeChecker,
-    SmokeStep,
-    attach_traces,
-    convert_check_result,
-)
+from weaklink.harness.run.smoke import SmokeChecker, SmokeStep, attach_traces, convert_check_result
 
 
 class ApplicationSmokeChecker(SmokeChecker):

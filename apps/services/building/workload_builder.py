@@ -30,19 +30,15 @@ from weaklink.apps.services.workload.assembly import ApplicationWorkload, select
 from weaklink.apps.services.workload.generator import build_sampled_workload
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, convert_options
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.build.plan_builder import CheckablePlan
+from weaklink.harness.build.system_config import effective_traits
+from weaklink.harness.build.workload_builder import DeclaredCheck, WorkloadBuilder, try_build
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.system import System, is_import_path
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.plan_builder import CheckablePlan
-from weaklink.harness.runner.building.system_config import effective_traits
-from weaklink.harness.runner.building.workload_builder import (
-    DeclaredCheck,
-    WorkloadBuilder,
-    try_build,
-)
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import UserCode

@@ -17,12 +17,12 @@ from weaklink.apps.services.building.workload_builder import get_python_declarat
 from weaklink.apps.services.properties.python_declarations import PythonDeclarations
 from weaklink.apps.sweep.scenario.clients import open_scenario
 from weaklink.apps.sweep.scenario.ports import ScenarioClient, ScriptExecution
+from weaklink.harness.build import build
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 GATE_APP = [sys.executable, str(Path(__file__).with_name("gate_app.py")), "{client}"]
 SessionBody = Callable[[ScenarioClient], Awaitable[Any]]

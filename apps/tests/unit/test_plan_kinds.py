@@ -6,14 +6,14 @@ import pytest
 from msgspec.structs import asdict
 
 from weaklink.apps.plan_sections import APPLICATION_KIND, STARTED_SERVICES_KIND, SWEEP_SESSION_KIND
+from weaklink.harness.build.assembler import RunAssembler
+from weaklink.harness.build.workload_builder import WorkloadBuilder
 from weaklink.harness.interactive.cluster import Cluster
 from weaklink.harness.interactive.session import ClusterSession
 from weaklink.harness.plan.kind import STANDARD_KIND, PlanKind, load_class
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.report.extensions import ReportExtension
-from weaklink.harness.runner.building.assembler import RunAssembler
-from weaklink.harness.runner.building.workload_builder import WorkloadBuilder
-from weaklink.harness.runner.smoke import SmokeChecker
+from weaklink.harness.run.smoke import SmokeChecker
 from weaklink.harness.search.fuzz_support import FuzzSupport
 
 STANDARD_CLASSES = {

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from tests.support.suites_plugin import NIGHT_ONLY
-from tests.unit.harness.runner.plans.test_plan_schema import (
+from tests.unit.harness.build.describe.test_plan_schema import (
     BASE_PLAN,
     SCHEMA_FILE,
     check_agreement,
     check_mutated_plans,
 )
+from weaklink.harness.build.describe.plan_schema import plan_json_schema
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.plans.plan_schema import plan_json_schema
 
 
 def test_committed_schema_is_current(capsys: pytest.CaptureFixture[str]) -> None:

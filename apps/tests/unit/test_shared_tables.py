@@ -8,9 +8,9 @@ import pytest
 
 from weaklink.checker.lookup import list_model_names
 from weaklink.harness.base.synonyms import SYNONYMS
+from weaklink.harness.build.describe.plan_schema import format_plan_schema
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.definitions.maelstrom import maelstrom_app
-from weaklink.harness.runner.plans.plan_schema import format_plan_schema
 from weaklink.nemesis.actions import COUNT_TARGETS, ROLE_TARGETS
 from weaklink.nemesis.targets import OTHERS, PARTITION_SHAPES
 

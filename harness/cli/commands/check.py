@@ -33,6 +33,18 @@ from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, combine_exit_codes
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.sizes import parse_size
+from weaklink.harness.check.history_check import (
+    ETCD_MODEL,
+    LIMIT_HINTS,
+    HistoryCheck,
+    HistoryReport,
+    UnreadableInputError,
+    check_etcd_report,
+    is_etcd_report,
+    needs_model,
+    report_limit,
+)
+from weaklink.harness.check.limited_process import LimitedTask, call_in_limited_process
 from weaklink.harness.cli.layout import (
     format_exit_counts,
     format_rows,
@@ -51,18 +63,6 @@ from weaklink.harness.importers.column_mapping import ColumnMapping
 from weaklink.harness.interfaces.checker import CheckResult, format_log_excerpts
 from weaklink.harness.interfaces.findings import Finding, list_remedies
 from weaklink.harness.interfaces.gaps import list_gap_codes
-from weaklink.harness.runner.checking.history_check import (
-    ETCD_MODEL,
-    LIMIT_HINTS,
-    HistoryCheck,
-    HistoryReport,
-    UnreadableInputError,
-    check_etcd_report,
-    is_etcd_report,
-    needs_model,
-    report_limit,
-)
-from weaklink.harness.runner.checking.limited_process import LimitedTask, call_in_limited_process
 
 DEFAULT_MEMORY_LIMIT = "1GB"
 

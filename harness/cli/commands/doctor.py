@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.base.options import convert_options
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.libraries import prepare_kernel
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.machine.doctor.host_probes import LOCAL_HOST, HostReport, examine_host
 from weaklink.harness.plan.ssh_target import SshOptions
-from weaklink.harness.runner.building.libraries import prepare_kernel
-from weaklink.harness.runner.doctor.host_probes import LOCAL_HOST, HostReport, examine_host
-from weaklink.harness.runner.plans import plan_loader
 
 
 def report_host_capabilities(

@@ -20,12 +20,9 @@ from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
+from weaklink.harness.results.repro_command import executable_name, format_accept_command
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import NOT_RUN, TriageReport
-from weaklink.harness.runner.reproduction.repro_command import (
-    executable_name,
-    format_accept_command,
-)
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import (
     CampaignResult,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.terminal import echo, echo_workflow_command
-from weaklink.harness.runner.publishing.github_publishing import publish_results
+from weaklink.harness.publishing.github_publishing import publish_results
 
 
 def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bool) -> int:

@@ -9,6 +9,8 @@ from textwrap import indent, wrap
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.log import is_verbose
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.describe.component_names import list_component_names
 from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
@@ -16,8 +18,6 @@ from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.parser import expand_matrix, read_plan
 from weaklink.harness.plan.schema import NO_WORKLOAD, Plan
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.component_names import list_component_names
 
 OVERVIEW_COMPONENTS = ("systems", "databases", "workloads", "faults")
 _OVERVIEW_FOOTER = """\
@@ -77,7 +77,7 @@ def _matches(text: str, words: Sequence[str]) -> bool:
 
 def _describe_plans(directory: Path, root: Path, words: Sequence[str]) -> list[str]:
     """Return a line for each matching plan in a directory, and one for each need that is unmet."""
-    from weaklink.harness.runner.plans.plan_needs import list_unmet_needs  # Slow to import.
+    from weaklink.harness.build.describe.plan_needs import list_unmet_needs  # Slow to import.
 
     rows = {}
     for path in plan_loader.list_plans_in(directory):
@@ -125,7 +125,7 @@ def validate_plans(
     Raises:
         PlanError: With all problems in all plans.
     """
-    from weaklink.harness.runner.plans.plan_info import list_validation_notes
+    from weaklink.harness.build.describe.plan_info import list_validation_notes
 
     plans = plan_loader.load_plans_or_systems(names, overrides)
     for _, group in groupby(plans, key=lambda plan: plan.path):
@@ -147,7 +147,7 @@ def validate_plans(
 
 def _print_explanation(cells: Sequence[Plan]) -> None:
     """Print the text of a plan, and describe its run. Of a matrix, describe the first cell."""
-    from weaklink.harness.runner.plans.plan_description import describe_plan
+    from weaklink.harness.build.describe.plan_description import describe_plan
 
     plan = cells[0]
     assert plan.path is not None

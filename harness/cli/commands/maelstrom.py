@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import combine_exit_codes
-from weaklink.harness.cli.commands import run
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.maelstrom_plan import (
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,
     plan_from_flags,
 )
-from weaklink.harness.runner.publishing.reports import write_reports
+from weaklink.harness.cli.commands import run
+from weaklink.harness.publishing.reports import write_reports
 
 
 def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:

@@ -10,9 +10,9 @@ from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.publishing.merging import merge_jobs
 from weaklink.harness.results.results_export import export_results
 from weaklink.harness.results.triage import ACTIVE_STATES
-from weaklink.harness.runner.publishing.merging import merge_jobs
 
 
 def export_job_results(results_dir: Path, destination: Path) -> int:

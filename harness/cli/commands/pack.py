@@ -12,13 +12,18 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.sizes import format_size
+from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.layout import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
+from weaklink.harness.drivers.vm.replay.bundle import (
+    FILES_PREFIX,
+    RUN_PREFIX,
+    Bundle,
+    is_bundle_file,
+)
+from weaklink.harness.drivers.vm.replay.packing import pack_run
 from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.reproduction.repro_command import executable_name
-from weaklink.harness.runner.vm.bundle import FILES_PREFIX, RUN_PREFIX, Bundle, is_bundle_file
-from weaklink.harness.runner.vm.packing import pack_run
+from weaklink.harness.results.repro_command import executable_name
 
 # The summary shows this many levels below the root, the home and the working directory.
 SUMMARY_DEPTH = 2

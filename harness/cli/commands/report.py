@@ -10,6 +10,14 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.describe.plan_info import system_name
+from weaklink.harness.check.recheck import (
+    RecheckedRun,
+    can_add_recording,
+    recheck_run,
+    rewrite_report,
+)
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run
 from weaklink.harness.cli.layout import (
@@ -19,18 +27,10 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
+from weaklink.harness.publishing.reports import write_index
+from weaklink.harness.publishing.web_browser import start_browser
+from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.harness.runner.checking.recheck import (
-    RecheckedRun,
-    can_add_recording,
-    recheck_run,
-    rewrite_report,
-)
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_info import system_name
-from weaklink.harness.runner.publishing.reports import write_index
-from weaklink.harness.runner.publishing.web_browser import start_browser
-from weaklink.harness.runner.reproduction.repro_command import format_replay_command
 
 
 def regenerate_report(
@@ -63,8 +63,8 @@ def open_report(name: str, results_dir: Path, at: Nanos | None = None) -> int:
     run is a cell of a matrix, open the matrix. The arguments, the result and the errors are those
     of `regenerate_report`.
     """
+    from weaklink.harness.publishing.matrices import find_matrix_page
     from weaklink.harness.report.text.failure_report import find_shrunk_run
-    from weaklink.harness.runner.publishing.matrices import find_matrix_page
 
     run_dir = plan_loader.find_run_directory(name, results_dir)
     if at is None and name in ("latest", run_dir.resolve().parent.name):

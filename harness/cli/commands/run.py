@@ -14,33 +14,29 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_OK, STATUS_LABELS, combine_exit_codes
+from weaklink.harness.build import plan_loader
+from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import show_activity, show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
+from weaklink.harness.executors.batch import list_runs, run_in_parallel, run_with_overrides
+from weaklink.harness.executors.execution import LOCAL_EXECUTOR, ExecutorConfig
+from weaklink.harness.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.publishing.matrices import MatrixCollector
+from weaklink.harness.publishing.reports import refresh_index, write_reports
+from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import CheckOutcome, RunResult
-from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
-from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.executors.execution import LOCAL_EXECUTOR, ExecutorConfig
-from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
-from weaklink.harness.runner.publishing.matrices import MatrixCollector
-from weaklink.harness.runner.publishing.reports import refresh_index, write_reports
-from weaklink.harness.runner.reproduction.replay import (
-    ReplaySetup,
-    compare_histories,
-    prepare_replay,
-)
-from weaklink.harness.runner.reproduction.repro_command import format_replay_command
+from weaklink.harness.run.replay import ReplaySetup, compare_histories, prepare_replay
 
 if TYPE_CHECKING:
-    from weaklink.harness.runner.vm.guest_replay import RecordedRun
+    from weaklink.harness.drivers.vm.replay.guest_replay import RecordedRun
 
 MAX_NOT_RUN_SHOWN = 10
 
@@ -221,7 +217,10 @@ def replay_saved_run(name: str, results_dir: Path | None, *, record: bool) -> in
         results_dir: Where to save the new run. None selects the original's results directory.
         record: Whether to record the new run's messages even if it has no violation.
     """
-    from weaklink.harness.runner.vm.guest_replay import describe_changed_inputs, open_recorded_run
+    from weaklink.harness.drivers.vm.replay.guest_replay import (
+        describe_changed_inputs,
+        open_recorded_run,
+    )
 
     changed_inputs = ""
     if recorded := open_recorded_run(name, results_dir):
@@ -233,7 +232,7 @@ def replay_saved_run(name: str, results_dir: Path | None, *, record: bool) -> in
 
 
 def _replay_guest(run: RecordedRun, results_dir: Path | None) -> int:
-    from weaklink.harness.runner.vm.guest_replay import replay_recorded_run
+    from weaklink.harness.drivers.vm.replay.guest_replay import replay_recorded_run
 
     plan = run.plan
     with show_run_progress(plan, f"{plan.name} (replay of seed {plan.seed})") as display:

@@ -7,10 +7,10 @@ from pathlib import Path
 from weaklink.harness.base.durations import format_duration, parse_duration_option
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.build import plan_loader
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
 from weaklink.harness.search.shrink.saved_run import (
     NoSmallerPlan,

@@ -166,8 +166,8 @@ def maelstrom_test(
     The options are compatible with those of Maelstrom's `test` command.
     """
     flags = {name: value for name, value in locals().items() if name != "json"}
+    from weaklink.harness.build.maelstrom_plan import MaelstromFlags
     from weaklink.harness.cli.commands import maelstrom as commands
-    from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags
 
     return commands.run_maelstrom_test(MaelstromFlags(**flags), as_json=json)
 

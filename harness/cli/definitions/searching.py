@@ -52,8 +52,8 @@ def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_di
     store.accepted.yaml, which you should commit. Entries that have become obsolete are removed.
     Without --reason, nothing is added.
     """
+    from weaklink.harness.build.plan_loader import find_searched_path
     from weaklink.harness.cli.commands.accept import print_update
-    from weaklink.harness.runner.plans.plan_loader import find_searched_path
     from weaklink.harness.search.accept import accept_campaign_failures
 
     print_update(accept_campaign_failures(find_searched_path(plan), results_dir, reason, signature))
@@ -115,9 +115,9 @@ def fuzz(
     adapter stands for the guarantees that it declares, and that of another system for its plans.
     """
     from weaklink.harness.base.durations import parse_duration_option
+    from weaklink.harness.build.plan_loader import PlanOverrides, may_declare_guarantees
     from weaklink.harness.cli.commands.fuzz import run_fuzz
-    from weaklink.harness.runner.executors.execution import ExecutorConfig
-    from weaklink.harness.runner.plans.plan_loader import PlanOverrides, may_declare_guarantees
+    from weaklink.harness.executors.execution import ExecutorConfig
     from weaklink.harness.search.campaign import CampaignOptions
 
     if max_time is None:  # Each guarantee needs about a minute.
@@ -182,9 +182,9 @@ def chaos(
     counted. To vary the plans as well, use `weaklink fuzz`.
     """
     from weaklink.harness.base.durations import parse_duration_option
+    from weaklink.harness.build.plan_loader import PlanOverrides
     from weaklink.harness.cli.commands.fuzz import run_chaos
-    from weaklink.harness.runner.executors.execution import ExecutorConfig
-    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+    from weaklink.harness.executors.execution import ExecutorConfig
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(

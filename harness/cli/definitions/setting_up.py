@@ -33,8 +33,8 @@ def validate(
     explain: bool,
 ) -> int:
     """Check plans for errors without running them."""
+    from weaklink.harness.build.plan_loader import PlanOverrides
     from weaklink.harness.cli.commands import list_plans
-    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(driver, set_options=set_, matrix=matrix)
     list_plans.validate_plans(plans, overrides, explain=explain)
@@ -47,8 +47,8 @@ def schema() -> int:
 
     Editors can use the schema for completion and validation.
     """
+    from weaklink.harness.build.describe.plan_schema import format_plan_schema
     from weaklink.harness.cli.terminal import echo
-    from weaklink.harness.runner.plans.plan_schema import format_plan_schema
 
     echo(format_plan_schema())
     return 0

@@ -2,8 +2,8 @@
 
     host                                      guest (one process tree of the host)
     ────                                      ─────
-    runner/vm/guest_run.py                    init.py
-      machine.py starts the kernel ───────▶     runner/vm/guest_main.py
+    guest_run.py                              init.py
+      machine.py starts the kernel ───────▶     harness/run/guest_main.py
       inputs.py answers each file lookup ◀──      driver.py, which is the live driver
       the history and files arrive ◀────────        clients, nemesis and nodes
     checkers and reports

@@ -25,7 +25,7 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.drivers.live.platforms.local.hosts import ReaperProcess
 from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE
 from weaklink.harness.drivers.vm import linux_source
-from weaklink.harness.packages.installation import Installation
+from weaklink.harness.machine.installer.installation import Installation
 
 # The Debian package of each program that the build runs.
 _TOOL_PACKAGES = {

@@ -23,7 +23,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.sizes import format_size
 from weaklink.harness.drivers.vm import kernel_build, linux_source
-from weaklink.harness.packages.installation import get_cache_directory
+from weaklink.harness.machine.installer.installation import get_cache_directory
 
 KERNEL_VARIABLE = "WEAKLINK_VM_KERNEL"  # The path of a finished kernel, which replaces the cache.
 CHANGES_DIRECTORY = Path(__file__).with_name("kernel")

@@ -13,6 +13,9 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.log import redacting
+from weaklink.harness.build import components, plan_loader
+from weaklink.harness.build.libraries import require_ssh_libraries
+from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.platforms.namespaces.hosts import loopback_nat_unavailable_reason
@@ -29,11 +32,7 @@ from weaklink.harness.interfaces.workload import omit_znode_delete
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target
-from weaklink.harness.runner.building import components
-from weaklink.harness.runner.building.libraries import require_ssh_libraries
-from weaklink.harness.runner.building.packages import RunPackages
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.reproduction.repro_command import executable_name
+from weaklink.harness.results.repro_command import executable_name
 from weaklink.nemesis.actions import CLIENTS, CUT, Action, ActionResult
 from weaklink.nemesis.runtime.target_resolution import list_symbolic_names
 from weaklink.systems import get_system_traits

@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.packages.spec import format_packages
+from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import dump_plan, format_hosts
 from weaklink.harness.recording.message_log import MESSAGES_FILE as MESSAGES

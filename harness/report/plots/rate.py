@@ -10,9 +10,9 @@ from pathlib import Path
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.analysis.outages import IDLE_THRESHOLD
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.service_check import RunStage
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
+from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.report.palette import OUTCOME_COLORS
 from weaklink.harness.report.plots.figures import OUTCOME_LABELS

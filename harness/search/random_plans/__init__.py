@@ -31,6 +31,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
@@ -39,9 +42,6 @@ from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids,
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import DEFAULT_RATE, NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import flatten_options
-from weaklink.harness.runner.plans.plan_loader import may_declare_guarantees
 from weaklink.harness.search.random_plans.cluster_config import (
     ensure_lock_contention,
     list_cluster_sizes,

@@ -9,6 +9,16 @@ from typing import Any
 
 from weaklink.checker.zookeeper.recipes.herd_effect import MIN_ACQUIRES, HerdEffectChecker
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
+from weaklink.harness.build.components import system_defaults
+from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import (
+    change_settings,
+    find_safe_settings,
+    flatten_options,
+)
+from weaklink.harness.build.system_config import effective_traits
+from weaklink.harness.build.workload_builder import build_plan_workload
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
@@ -21,16 +31,6 @@ from weaklink.harness.plan.schema import (
     PinnedClients,
     Plan,
 )
-from weaklink.harness.runner.building.components import system_defaults
-from weaklink.harness.runner.building.plan_builder import is_runnable
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import (
-    change_settings,
-    find_safe_settings,
-    flatten_options,
-)
-from weaklink.harness.runner.building.system_config import effective_traits
-from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.rotation import rotate_over_plans

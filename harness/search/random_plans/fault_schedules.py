@@ -9,11 +9,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform

@@ -11,12 +11,12 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.clients.spellings import ALL_SPELLINGS
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import Feature, Spelling
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_settings
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.nemesis.catalog import MAINTENANCE

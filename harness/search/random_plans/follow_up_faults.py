@@ -13,8 +13,8 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.fault_chains import CHAIN_FAULTS, ChainSampler

@@ -21,11 +21,11 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.features import select_half

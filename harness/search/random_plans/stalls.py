@@ -10,10 +10,10 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.base.durations import MS, US, serialize_duration
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults

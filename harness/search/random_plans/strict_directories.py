@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.live_schedule import POWER_FAILURES
 from weaklink.nemesis.catalog import HostNeed, get_fault_type

@@ -11,9 +11,9 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos, parse_duration
 from weaklink.harness.base.options import is_duration_option, options_type
+from weaklink.harness.build.components import system_defaults, system_factory
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
-from weaklink.harness.runner.building.components import system_defaults, system_factory
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.systems import EXTERNAL_SYSTEMS, STATE_MACHINE_SYSTEMS
 
 # The options of the bundled systems that say how much is collected for a snapshot or a message.

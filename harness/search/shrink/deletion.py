@@ -13,9 +13,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, serialize_duration
+from weaklink.harness.build.describe import plan_info
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.shrink.explicit_ops import find_counterexample_ops
 from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
 from weaklink.harness.search.shrink.plan_times import (

@@ -8,9 +8,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.workload_builder import build_plan_workload
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import PinnedClients, Plan, ScheduledOp
-from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.plan_times import floor_to_ms, truncate_plan

@@ -19,7 +19,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
+from weaklink.harness.build import build, plan_loader
+from weaklink.harness.build.describe import plan_info
+from weaklink.harness.build.libraries import prepare_dependencies
+from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
+from weaklink.harness.executors.execution import as_run_result, run_catching_errors
+from weaklink.harness.executors.process_pool import imap_unordered
+from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
@@ -28,9 +35,11 @@ from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.publishing.reports import refresh_index
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.results.repro_command import format_repro_command
 from weaklink.harness.results.run_directory import (
     CHOICES_FILE,
     SHRUNK_PLAN_FILE,
@@ -50,17 +59,8 @@ from weaklink.harness.results.run_result import (
     get_expected_verdict,
 )
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.libraries import prepare_dependencies
-from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.runner.executors.execution import as_run_result, run_catching_errors
-from weaklink.harness.runner.executors.process_pool import imap_unordered
-from weaklink.harness.runner.executors.subprocess_run import run_timeout
-from weaklink.harness.runner.plans import plan_info, plan_loader
-from weaklink.harness.runner.publishing.reports import refresh_index
-from weaklink.harness.runner.reproduction.repro_command import format_repro_command
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run

@@ -32,9 +32,9 @@ from random import Random
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.describe import plan_info
+from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
-from weaklink.harness.runner.building.safe_settings import flatten_options
-from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.random_plans.features import SPELLINGS, list_spellings
 from weaklink.harness.search.shrink.deletion import (
     ProbabilisticDeletion,

@@ -7,11 +7,11 @@ from random import Random
 
 from msgspec.structs import replace
 
+from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import flatten_options, omit_settings
+from weaklink.harness.build.workload_builder import build_plan_workload
 from weaklink.harness.plan.schema import ComponentSpec, PinnedClients, Plan
-from weaklink.harness.runner.building.plan_builder import is_runnable
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import flatten_options, omit_settings
-from weaklink.harness.runner.building.workload_builder import build_plan_workload
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
 from weaklink.harness.search.random_plans import RESEED_OPTIONS
 from weaklink.harness.search.random_plans.cluster_config import (

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from weaklink.harness.build.safe_settings import change_settings, omit_settings
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.safe_settings import change_settings, omit_settings
 from weaklink.harness.search.random_plans.features import SPELLINGS, list_spellings
 from weaklink.harness.search.shrink.deletion import ProbabilisticDeletion, normalize_weights
 from weaklink.harness.search.shrink.failing_run import FailingRun

@@ -8,9 +8,9 @@ from random import Random
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import change_settings
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import change_settings
 from weaklink.harness.search.random_plans.boundary_values import sample_low_thresholds
 from weaklink.harness.search.random_plans.system_settings import find_thresholds, is_bundled
 from weaklink.harness.search.shrink.explicit_ops import find_counterexample_ops

@@ -14,12 +14,12 @@ from tests.support.browser import (
     find_low_contrast_text,
 )
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.check.accepted_failures import list_new_signatures
 from weaklink.harness.cli.main import main
 from weaklink.harness.report import write_results_index
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.accepted_failures import list_new_signatures
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PARTITION = {"fault": "partition", "targets": ["n1"], "at": "1s", "duration": "2s"}
 SHORT_RUN_SETTINGS = {"time_limit": "4s", "rate": 40, "concurrency": 6, "nemesis": PARTITION}

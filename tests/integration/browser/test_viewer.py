@@ -16,6 +16,7 @@ from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.interfaces.findings import FindingCode
@@ -28,9 +29,8 @@ from weaklink.harness.recording.recording import (
     StepRecord,
 )
 from weaklink.harness.report import write_results_index
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = pytest.mark.xdist_group("viewer")
 

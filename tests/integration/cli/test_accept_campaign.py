@@ -50,7 +50,7 @@ def checks(
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *args, **kwargs: [])
     results = {"data": make_violation("old")}
     monkeypatch.setattr(
-        "weaklink.harness.runner.checking.run_checks._driver_check_results",
+        "weaklink.harness.check.run_checks._driver_check_results",
         lambda *_: dict(results),
     )
     Path("a.yaml").write_text(PLAN)
@@ -103,7 +103,9 @@ def test_new_violation_next_to_an_accepted_one_is_saved_and_shrunk(
             checks[new_check] = make_violation(*codes)
 
     monkeypatch.setattr("weaklink.harness.search.shrink.saved_run.imap_unordered", map_in_process)
-    monkeypatch.setattr("weaklink.harness.search.shrink.saved_run._start_stopwatch", lambda *_: lambda: 0.0)
+    monkeypatch.setattr(
+        "weaklink.harness.search.shrink.saved_run._start_stopwatch", lambda *_: lambda: 0.0
+    )
     checks[old_check] = checks.pop("data")
     fail_and_accept()
     result = weaklink.chaos(
@@ -181,7 +183,7 @@ def test_accepted_failure_is_retried_last_with_the_reason_from_its_own_plan(
     fail_and_accept()
     results = iter([{}, {"data": make_violation("old")}])
     monkeypatch.setattr(
-        "weaklink.harness.runner.checking.run_checks._driver_check_results",
+        "weaklink.harness.check.run_checks._driver_check_results",
         lambda *_: next(results, {}),
     )
     result = weaklink.chaos("b.yaml", max_time="1ms", jobs=1)

@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.cli.main import main
+from weaklink.harness.executors.execution import error_result, run_catching_errors
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors.execution import error_result, run_catching_errors
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.search import campaign
 
 PLAN = (
@@ -187,7 +187,7 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
         yield 1, second, execute(second)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("weaklink.harness.runner.executors.process_pool.poll_unordered", interrupt)
+    monkeypatch.setattr("weaklink.harness.executors.process_pool.poll_unordered", interrupt)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit-xml", "c.xml"]) == 130
     assert "FAIL  split" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
@@ -211,7 +211,7 @@ def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.Monke
     def raise_error(*_: Any, **__: Any) -> None:
         raise RuntimeError("no luck today")
 
-    monkeypatch.setattr("weaklink.harness.runner.executors.execution.run_plan", raise_error)
+    monkeypatch.setattr("weaklink.harness.executors.execution.run_plan", raise_error)
     assert main(["chaos", "good.yaml", "--max-time", "1s"]) == 255
     (failure,) = load_known_failures().values()
     assert failure["count"] > 1

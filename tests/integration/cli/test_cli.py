@@ -20,14 +20,14 @@ import pytest
 from bench.bugs.__main__ import main as bugs_main
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import ErrorInfo, PlanError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_builder import find_plan_errors
+from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
-from weaklink.harness.runner.reproduction.repro_command import (
+from weaklink.harness.results.repro_command import (
     executable_name,
     format_replay_command,
     format_repro_command,
@@ -72,7 +72,7 @@ rate: 60
 @pytest.fixture(autouse=True)
 def run_in_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run plans in this process, because workers start slowly and do not see monkeypatches."""
-    monkeypatch.setattr("weaklink.harness.runner.executors.execution.available_cpus", lambda: 1)
+    monkeypatch.setattr("weaklink.harness.executors.execution.available_cpus", lambda: 1)
 
 
 @pytest.fixture(autouse=True)

@@ -15,13 +15,13 @@ from tests.support.seeds import Seeds
 from weaklink import MODELS
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.build import build
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.cli.main import main
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLANS = sorted(path for tree in TREES for path in tree.glob("plans/**/*.yaml"))
 HISTORIES = sorted(

@@ -18,11 +18,11 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
+from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli.main import main
+from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.results.matrix_record import load_matrices
 from weaklink.harness.results.triage import load_triage
-from weaklink.harness.runner.executors.execution import ExecutorConfig
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import RunFinished, SearchEvent, run_search
@@ -31,7 +31,7 @@ pytest.importorskip("distributed", reason="pip install distributed")
 import psutil
 from distributed import Client
 
-from weaklink.harness.runner.executors import dask_executor as cluster, process_pool
+from weaklink.harness.executors import dask_executor as cluster, process_pool
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.xdist_group("cluster")]
 
@@ -303,7 +303,7 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
 CLIENT_SOURCE = """
 import sys
 from cluster_own import handle
-from weaklink.harness.runner.executors import dask_executor as cluster
+from weaklink.harness.executors import dask_executor as cluster
 list(cluster.poll_unordered(sys.argv[1], handle, [sys.argv[2]], 0))
 """
 

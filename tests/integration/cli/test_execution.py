@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.executors.execution import run_catching_errors
 from weaklink.harness.results.run_directory import create_run_directory
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors.execution import run_catching_errors
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
 
 
 @pytest.mark.parametrize("error", [RuntimeError, KeyboardInterrupt])
@@ -26,7 +26,7 @@ def test_aborted_run_reports_its_own_directory_despite_later_run(
         create_run_directory(tmp_path, replace(plan, name="another"), datetime.now(UTC), "")
         raise error
 
-    monkeypatch.setattr("weaklink.harness.runner.driving._drive_test", drive)
+    monkeypatch.setattr("weaklink.harness.run.driving._drive_test", drive)
     try:
         output = str(
             run_catching_errors(plan, RunOptions(results_dir=tmp_path, command="")).directory
@@ -37,7 +37,7 @@ def test_aborted_run_reports_its_own_directory_despite_later_run(
 
 
 def test_aborted_run_has_a_failure_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.driving._drive_test", lambda *_: {}["nothing"])
+    monkeypatch.setattr("weaklink.harness.run.driving._drive_test", lambda *_: {}["nothing"])
     run_dir = run_catching_errors(
         load_plan(find_bundled_plan("toy-split-brain")),
         RunOptions(results_dir=tmp_path, command=""),

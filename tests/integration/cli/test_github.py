@@ -39,10 +39,10 @@ from tests.unit.harness.results.test_triage import (
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.terminal import echo, echo_json
+from weaklink.harness.publishing import github_api
 from weaklink.harness.report.text import github as report
 from weaklink.harness.results.job_status import JobStatus, MergedJob, stamp_workflow_run
 from weaklink.harness.results.triage import load_triage
-from weaklink.harness.runner.publishing import github_api
 
 RESULTS = Path("results")
 SUMMARY = Path("summary.md")

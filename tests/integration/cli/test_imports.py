@@ -19,7 +19,7 @@ LARGE_LIBRARIES = {"numpy", "networkx", "matplotlib", "rich", "pygments", "param
 PLAN_MACHINERY = {
     "yaml",
     "weaklink.harness.plan",
-    "weaklink.harness.runner.building.build",
+    "weaklink.harness.build.build",
     "weaklink.systems",
     "weaklink.workloads",
 }
@@ -94,7 +94,7 @@ def list_imports(code: str, directory: Path, *arguments: str) -> set[str]:
             "list",
             {
                 "weaklink.checker.linearizability.checker",
-                "weaklink.harness.runner.building",
+                "weaklink.harness.build",
                 *OTHER_WORKLOADS,
                 *PROCESS_MACHINERY,
             },
@@ -172,8 +172,8 @@ def test_run_of_bundled_plan_imports_no_application_testing(
 @pytest.mark.slow
 def test_no_plan_of_a_bundled_system_is_built_with_application_testing(tmp_path: Path) -> None:
     code = """
-from weaklink.harness.runner.building.build import assemble_test, load_built_plan
-from weaklink.harness.runner.plans.plan_loader import BUNDLED_PLANS_DIR, list_plans_recursively
+from weaklink.harness.build.build import assemble_test, load_built_plan
+from weaklink.harness.build.plan_loader import BUNDLED_PLANS_DIR, list_plans_recursively
 
 for system in ("raft", "zookeeper", "craq"):
     for path in list_plans_recursively(BUNDLED_PLANS_DIR / system):

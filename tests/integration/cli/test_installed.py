@@ -15,14 +15,13 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build import plan_loader, seeded_bugs
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.check.recheck import build_recheck_checkers
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.live.platforms.ssh.code_archive import build_agent_archives
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.building import seeded_bugs
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.recheck import build_recheck_checkers
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 
 
 def test_bundled_plan_is_found_by_name_from_any_directory(

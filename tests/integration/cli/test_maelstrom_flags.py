@@ -12,16 +12,16 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.cli.commands import maelstrom
-from weaklink.harness.cli.main import main
-from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.plans.maelstrom_plan import (
+from weaklink.harness.build.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,
     plan_from_flags,
 )
+from weaklink.harness.build.plan_builder import find_plan_errors
+from weaklink.harness.cli.commands import maelstrom
+from weaklink.harness.cli.main import main
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.schema import ComponentSpec
 
 
 def test_flags_become_a_plan() -> None:

@@ -17,12 +17,12 @@ import pytest
 from weaklink.harness.analysis.performance import ThroughputBasis
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE
 from weaklink.harness.cli.main import main
+from weaklink.harness.executors import batch
 from weaklink.harness.pytest_plugin import WeaklinkFixture
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.results.failure_db import prune_old_results
 from weaklink.harness.results.matrix_record import load_matrices
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner import batch
 
 RESULTS = Path("results")
 PLAN = {"system": "toy", "workload": "register", "time_limit": "1s", "recovery_time": "100ms"}

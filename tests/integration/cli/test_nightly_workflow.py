@@ -20,10 +20,10 @@ from bench.papers.__main__ import measure
 from tests.support.github_artifacts import copy_artifact, download_artifacts
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND, parse_duration
+from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.runner.plans import plan_loader
 from weaklink.systems import REGISTRY
 
 WORKFLOW = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())

@@ -16,13 +16,13 @@ import pytest
 
 from tests.support.paths import DATA, ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.migration import FORMAT_VERSION, read_plan_format
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.matrix_record import load_matrices
 from weaklink.harness.results.run_directory import load_results
-from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.search.failures import load_examples
 
 RESULTS = Path("results")

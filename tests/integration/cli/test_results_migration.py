@@ -17,6 +17,7 @@ import pytest
 
 from tests.support.paths import DATA, ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.migration import FORMAT_VERSION, read_plan_format
 from weaklink.harness.plan.parser import read_plan
@@ -24,7 +25,6 @@ from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.run_directory import load_results, load_saved_plan
 from weaklink.harness.results.run_result import failure_signatures
 from weaklink.harness.results.triage import load_triage
-from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.search.failures import load_examples
 
 Output = pytest.CaptureFixture[str]

@@ -11,8 +11,8 @@ from tests.support.paths import ROOT
 from weaklink.checker.lookup import resolve_model
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.plugins import SUBPACKAGE_NAMES
+from weaklink.harness.build import components
 from weaklink.harness.interfaces.driver import SystemSpec
-from weaklink.harness.runner.building import components
 
 
 @pytest.fixture

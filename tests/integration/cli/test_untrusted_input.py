@@ -28,7 +28,7 @@ from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.report.anomaly_files import OUTPUT_SUFFIXES
 from weaklink.harness.results.run_directory import MAX_BYTES_BY_FILE, RESULTS_FILE, RunDirectory
-from weaklink.harness.runner.driving import disk_full_error
+from weaklink.harness.run.driving import disk_full_error
 
 Output = pytest.CaptureFixture[str]
 SPLIT_BRAIN_PLAN = ROOT / "plans/demo/toy-split-brain.yaml"

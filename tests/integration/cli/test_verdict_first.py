@@ -21,11 +21,11 @@ from tests.support.paths import ROOT
 from weaklink import RegisterModel
 from weaklink.checker.base import budget
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 Output = pytest.CaptureFixture[str]
 WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]

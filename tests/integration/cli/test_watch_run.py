@@ -18,7 +18,7 @@ from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.recording.recording import load_recording
 from weaklink.harness.report.text.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
 from weaklink.harness.results.run_directory import write_json
-from weaklink.harness.runner.reproduction import recording_hint, sim_recording
+from weaklink.harness.run import recording_hint, sim_recording
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

@@ -42,7 +42,7 @@ LIST_IMPORTS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.state_machines.node_main
 import weaklink.harness.drivers.live.links.proxy_main
-from weaklink.harness.runner.building.components import build_system
+from weaklink.harness.build.components import build_system
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.systems import REGISTRY
 for name in REGISTRY:

@@ -14,7 +14,7 @@ import weaklink
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

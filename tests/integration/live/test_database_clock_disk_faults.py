@@ -14,10 +14,10 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.clocks import vdso_clock
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 DATABASE_PLANS = ROOT / "plans" / "databases"
 BUMP_CLOCK_SETTING = (

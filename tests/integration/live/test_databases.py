@@ -18,6 +18,10 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build import build
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_builder import find_plan_errors
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
 from weaklink.harness.drivers.live.platforms import backend_selection
 from weaklink.harness.drivers.live.platforms.local import addresses as local_network
@@ -48,12 +52,8 @@ from weaklink.harness.interfaces.state_machine import (
     SetTimer,
 )
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.systems.databases.etcd.server import EtcdSystem
 from weaklink.systems.databases.nats.server import NatsSystem
 from weaklink.systems.databases.options import NatsOptions

@@ -21,11 +21,11 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT, TREES
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.platforms import backend_selection
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.nemesis.actions import DropLinks, HealLinks, KillNode, StartNode
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]

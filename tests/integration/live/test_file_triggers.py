@@ -21,13 +21,13 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build import build
 from weaklink.harness.drivers.live.disks import file_calls, fuse, seccomp
 from weaklink.harness.drivers.live.nodes import file_watcher
 from weaklink.harness.history.history import History
 from weaklink.harness.results.file_events import FILE_EVENTS_FILE, FileEvent
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 

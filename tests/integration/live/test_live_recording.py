@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
 from weaklink.harness.base.durations import HOUR
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.capture import assembly
 from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, CaptureManifest
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -32,10 +33,9 @@ from weaklink.harness.recording.recording import (
 )
 from weaklink.harness.results.node_logs import read_node_log
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.reproduction import live_recording
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run import live_recording
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.actions import (
     BumpClock,
     DropLinks,
@@ -249,7 +249,7 @@ def captures(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
         return drive(driver, config, *args)
 
     monkeypatch.setattr(LiveDriver, "drive", spy)
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
     return directories
 
 

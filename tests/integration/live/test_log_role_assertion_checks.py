@@ -13,9 +13,9 @@ import pytest
 import weaklink
 from tests.support.builders.programs import REGISTER_CLIENT
 from tests.support.paths import ROOT
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]

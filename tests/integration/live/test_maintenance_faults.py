@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

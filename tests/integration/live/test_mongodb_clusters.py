@@ -11,8 +11,8 @@ import pytest
 
 from tests.support.live.feature_runs import assert_all_features_work
 from tests.support.live.retry_inconclusive import run_until_conclusive
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
 
 pytestmark = [
     pytest.mark.real,

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from tests.support.common_plugin import probe_capabilities
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.seeds import Seeds
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.run.options import Retention
 
 SHORT_RUN_SETTINGS = [
     "nemesis=[{fault: partition, targets: [n1], at: 1s, duration: 4s}]",

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.live.feature_runs import assert_all_features_work
 from tests.support.live.retry_inconclusive import run_until_conclusive
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.systems.databases.rabbitmq.client import list_spellings
 
 pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.needs("system: rabbitmq")]

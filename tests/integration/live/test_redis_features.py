@@ -22,7 +22,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.op import SPELLINGS_REPORT, Op, invoke
 from weaklink.harness.interfaces.external_system import ClusterContext, ExternalClient, NodeAddress
-from weaklink.harness.packages.installation import Installation
+from weaklink.harness.machine.installer.installation import Installation
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
 from weaklink.systems.databases.database import database_password
 from weaklink.systems.databases.options import RedisOperationOptions, RedisOptions

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.support.live.retry_inconclusive import run_until_conclusive
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
 
 pytestmark = pytest.mark.live
 

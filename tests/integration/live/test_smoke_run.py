@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.smoke import make_smoke_plan, run_smoke
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.run.smoke import make_smoke_plan, run_smoke
 
 SERVER = """
 import sys

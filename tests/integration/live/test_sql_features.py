@@ -9,11 +9,11 @@ import pytest
 
 from tests.support.live.feature_runs import assert_all_features_work
 from tests.support.live.retry_inconclusive import run_until_conclusive
+from weaklink.harness.build.build import load_built_plan, load_plan
 from weaklink.harness.history.op import OK
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import group_by_step
 from weaklink.harness.results.run_directory import load_history
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
 
 pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.timeout(900)]
 

@@ -17,12 +17,12 @@ from tests.support.live.ssh_servers import USER_IDS, SshTestServers, run_checked
 from tests.support.paths import ROOT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = [
     pytest.mark.live,

@@ -31,12 +31,12 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.actions import PauseNode
 
 pytestmark = [

@@ -17,13 +17,13 @@ import pytest
 from tests.support.builders.programs import REGISTER_CLIENT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
 from weaklink.harness.drivers.live.programs.launcher import RUN_AS_NOBODY_PREFIX
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = pytest.mark.real
 

@@ -25,7 +25,7 @@ from weaklink.harness.drivers.live.clocks import faketime
 from weaklink.harness.drivers.live.platforms import capability_probe, host_files, port_reservation
 from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp
 from weaklink.harness.drivers.live.platforms.ssh import nat
-from weaklink.harness.runner.building import components
+from weaklink.harness.build import components
 from weaklink.harness.interfaces.driver import SystemSpec
 for system in sys.argv[1:]:
     components.build_system(SystemSpec(system, 3, {}))

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.package_registry import LocalRegistry
-from weaklink.harness.packages.installation import CHANNEL_VARIABLE
+from weaklink.harness.machine.installer.installation import CHANNEL_VARIABLE
 
 
 @pytest.fixture(autouse=True)

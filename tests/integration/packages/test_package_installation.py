@@ -18,12 +18,12 @@ import pytest
 from tests.support.package_registry import LocalRegistry
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.packages.installation import CHANNEL_VARIABLE, Installation
-from weaklink.harness.packages.spec import format_packages
+from weaklink.harness.machine.installer.installation import CHANNEL_VARIABLE, Installation
+from weaklink.harness.machine.installer.spec import format_packages
 
 INSTALL_SCRIPT = """
 import signal, sys
-from weaklink.harness.packages.installation import Installation
+from weaklink.harness.machine.installer.installation import Installation
 signal.signal(signal.SIGINT, signal.default_int_handler)
 Installation(sys.argv[1:]).install()
 """

@@ -14,11 +14,11 @@ import pytest
 
 from tests.support.package_registry import LocalRegistry
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.packages.client_libraries import use_libraries
-from weaklink.harness.packages.installation import Installation, get_cache_directory
-from weaklink.harness.runner.building import packages
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors.process_pool import imap_unordered
+from weaklink.harness.build import packages
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.executors.process_pool import imap_unordered
+from weaklink.harness.machine.installer.client_libraries import use_libraries
+from weaklink.harness.machine.installer.installation import Installation, get_cache_directory
 from weaklink.systems.databases.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.binlog_replication import MySqlSystem
 

@@ -22,8 +22,8 @@ from bench.papers.experiment import (
     make_claim_row,
 )
 from bench.papers.registry import CLAIMS
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
 
 PLANS = sorted({plan for claim in CLAIMS for plan in claim.plans})
 

@@ -15,8 +15,8 @@ import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.performance import RunPhase
-from weaklink.harness.runner.building.build import load_plan
 
 VALUES_PER_SECOND = 100_000_000 / 8 / 102_400  # Values of 100 KB at 100 Mbit/s.
 LARGE_VALUES = {

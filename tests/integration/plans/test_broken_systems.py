@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 # These measure the plans' detection power, which changes only with the plans.
 MAX_SEEDS = 20

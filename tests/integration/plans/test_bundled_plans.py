@@ -12,13 +12,13 @@ from tests.support.paths import ROOT, bundled_system_plans
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLANS = bundled_system_plans()
 # Covers each system and kind of fault. `make real` and the nightly workflow run all plans.

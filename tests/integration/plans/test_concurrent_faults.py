@@ -11,12 +11,12 @@ import yaml
 from tests.support.builders.quorum_store import STORE_SOURCE, make_quorum_store_plan
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
 BASE_PLAN = {

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 OPTIONS = RunOptions(findings_only=True)
 

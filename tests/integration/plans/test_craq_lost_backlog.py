@@ -9,9 +9,9 @@ from __future__ import annotations
 import pytest
 
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLAN = {
     "system": {"name": "craq", "apportioned": False, "managers": 1},

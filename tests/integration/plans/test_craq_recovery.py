@@ -9,12 +9,12 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.systems.craq.cluster_config import CraqTimeouts
 

@@ -10,16 +10,16 @@ from tests.support.fakes.scripted_store import ScriptedStore, StoreRequest, run_
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.episode_stage import MAX_PENDING_READS
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.coverage_table import tabulate_episodes
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.episode_stage import MAX_PENDING_READS
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.episodes import list_episode_excerpts
 from weaklink.harness.search.shrink.failing_run import make_failing_run
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, find_episodes

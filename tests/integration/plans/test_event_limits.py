@@ -10,6 +10,8 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import assemble_test, load_plan
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
@@ -18,10 +20,8 @@ from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import assemble_test, load_plan
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.systems.raft.election import RaftElection
 
 PARTITION = {"fault": "partition", "targets": "leader", "at": "1s", "duration": "1h"}

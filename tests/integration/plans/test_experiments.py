@@ -15,8 +15,8 @@ from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.analysis.performance import PhaseFigures
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.performance import RunPhase
-from weaklink.harness.runner.building.build import load_plan
 
 PROTOCOLS = [
     "CRAQ",

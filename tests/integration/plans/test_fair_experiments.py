@@ -14,9 +14,9 @@ import pytest
 import weaklink
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.report.matrix.table import MatrixTable
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 TEN_MS_PER_HOP = {"latency": "10ms", "jitter": 0, "fsync": 0}

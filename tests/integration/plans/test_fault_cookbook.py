@@ -10,8 +10,8 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.paths import ROOT, TREES
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.catalog import FAULT_ALIASES
 from weaklink.nemesis.faults import REGISTRY
 

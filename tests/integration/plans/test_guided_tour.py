@@ -14,9 +14,9 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.suites_plugin import NIGHT_ONLY
+from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.cli.app import app
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.run.run_plan import run_plan
 
 PAGE = (ROOT / "docs/tutorials/guided-tour.md").read_text(encoding="utf-8")
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```yaml\n(.*?)```", re.DOTALL)

@@ -17,15 +17,15 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.check.recheck import recheck_run
+from weaklink.harness.check.run_performance import find_basis
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.results.matrix_record import MatrixRun
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.checking.run_performance import find_basis
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrink.saved_run import shrink_saved_run
 

@@ -17,16 +17,16 @@ from tests.support.builders.programs import REGISTER_CLIENT
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError, PlanWarning
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.describe.plan_description import describe_plan
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
 from weaklink.harness.report.text.verdicts import AUXILIARY_CHECKS
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.plans.plan_description import describe_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.actions import ClusterView, Role

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from bench.bugs.search import disable_invariants, inject_bug, run_trial
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
 
 MAX_EXTRA_SEEDS = 50  # Tried after the plan's own seed, which is known to expose the bug.
 COMMON_SETTINGS = {

@@ -13,8 +13,8 @@ import pytest
 
 from bench.bugs.search import inject_bug, run_trial
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.system import NullInvariantChecker
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore
 
 MAX_EXTRA_SEEDS = 12  # Tried after the seed that is known to expose the bug.

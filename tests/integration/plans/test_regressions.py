@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLANS = sorted((ROOT / "tests/data/regressions").glob("*.yaml"))
 

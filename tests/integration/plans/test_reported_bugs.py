@@ -11,10 +11,10 @@ from bench.bugs import craq_reported, raft_reported, zookeeper_reported
 from bench.bugs.inject import INVARIANTS
 from bench.bugs.search import disable_invariants
 from tests.support.paths import ROOT
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.seeded_bugs import without_bug
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.seeded_bugs import without_bug
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 VARIANTS = craq_reported.VARIANTS | raft_reported.VARIANTS | zookeeper_reported.VARIANTS
 WITNESSES = sorted((ROOT / "tests/data/reported_bugs").glob("*/*.yaml"))

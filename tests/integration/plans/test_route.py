@@ -9,9 +9,9 @@ import pytest
 
 import weaklink
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.performance import RunPhase
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.run.run_plan import run_plan
 
 SYNCED_ZOOKEEPER = {"name": "zookeeper", "read_mode": "sync"}
 

@@ -11,7 +11,7 @@ from bench.findings.scoreboard import ScoreboardEntry, ScoreboardRun
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
-from weaklink.harness.packages.installation import Installation
+from weaklink.harness.machine.installer.installation import Installation
 from weaklink.harness.plan.parser import read_plan
 
 ENTRIES = scoreboard.load_entries()

@@ -24,11 +24,11 @@ from bench.bugs.search import (
 )
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import PlanOverrides, find_bundled_plan
+from weaklink.harness.build.seeded_bugs import workload_bugs
 from weaklink.harness.interfaces.state_machine import NodeStateMachine
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.seeded_bugs import workload_bugs
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_bundled_plan
 from weaklink.harness.search.base_plans import load_base_plans
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.systems.toy import ToySystem
@@ -161,8 +161,5 @@ def test_search_for_zookeeper_bugs_includes_every_recipe_bug() -> None:
 
 @pytest.mark.parametrize("system", ["craq", "raft", "zookeeper"])
 def test_seeded_bugs_load_outside_the_checkout(system: str, tmp_path: Path) -> None:
-    code = (
-        f"from weaklink.harness.runner.building import seeded_bugs; "
-        f"seeded_bugs.system_bugs({system!r})"
-    )
+    code = f"from weaklink.harness.build import seeded_bugs; seeded_bugs.system_bugs({system!r})"
     subprocess.run([sys.executable, "-I", "-c", code], cwd=tmp_path, check=True)

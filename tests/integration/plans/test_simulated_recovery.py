@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.state_machine import Effect
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.systems import toy
 from weaklink.systems.zookeeper.message import SetData
 from weaklink.systems.zookeeper.server import ZooKeeperServer

@@ -10,12 +10,12 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 pytestmark = pytest.mark.usefixtures("in_process_runs")  # The anomalies need no plots.

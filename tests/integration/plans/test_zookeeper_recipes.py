@@ -14,13 +14,13 @@ from tests.support.oracles.recipe_proofs import LockRules
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import list_variant_params
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import list_plans_in
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import list_plans_in
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLANS = list_plans_in(ROOT / "plans/zookeeper/recipes")
 # One plan for each recipe.

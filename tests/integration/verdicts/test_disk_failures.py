@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.disks import io_errors
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("disk faults (databases)")]
 
@@ -70,7 +70,7 @@ POWER_FAILURE = {"fault": "lose-unsynced", **AFTERWARDS}
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
 
 
 def run_server(

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.run.run_plan import run_plan
 
 
 def run(directory: Path, **plan: Any) -> RunResult:

@@ -10,14 +10,14 @@ import pytest
 from tests.support.builders.quorum_store import CORRUPTION, make_quorum_store_plan
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
 
 
 def run_store(**options: Any) -> RunResult:

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from weaklink import ExternalSystem, LaunchSpec, NodeAddress, Op, ok
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 LIVE = "weaklink.harness.drivers.live"
 LISTEN = "import socket, time; server = socket.create_server(('{}', {})); time.sleep(600)"
@@ -114,7 +114,7 @@ def test_verdict_on_replica(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
     if limit:
         monkeypatch.setattr(f"{LIVE}.{limit}", 0.3)
     plan = {

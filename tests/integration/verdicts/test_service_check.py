@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from tests.integration.verdicts.matrix.store_adapter import Store
+from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = pytest.mark.live
 

@@ -16,11 +16,11 @@ import pytest
 from tests.support.fakes.kernel import FakeKernel, encode_request
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.drivers.vm import launcher, machine, protocol
+from weaklink.harness.drivers.vm.guest_output import GuestOutput
 from weaklink.harness.drivers.vm.inputs import RecordedFiles
 from weaklink.harness.drivers.vm.machine import GuestExit, GuestJob, run_guest
 from weaklink.harness.drivers.vm.protocol import GuestMessage, MessageKind, RequestKind
 from weaklink.harness.results.run_directory import RunDirectory
-from weaklink.harness.runner.vm.guest_output import GuestOutput
 
 pytestmark = pytest.mark.needs("driver: vm")
 

@@ -10,11 +10,11 @@ import yaml
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("driver: vm")]

@@ -11,10 +11,10 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("driver: vm")]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.drivers.vm.kernel_cache import KERNEL_VARIABLE
-from weaklink.harness.runner.doctor.vm_probes import examine_vm_driver
+from weaklink.harness.machine.doctor.vm_probes import examine_vm_driver
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("driver: vm")]
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.live, pytest.mark.needs("driver: vm")]
 SANDBOX_SCRIPT = """
 import errno, struct, sys
 from weaklink.harness.drivers.vm import launcher
-from weaklink.harness.runner.doctor.vm_probes import examine_vm_driver
+from weaklink.harness.machine.doctor.vm_probes import examine_vm_driver
 program = [
     (launcher.BPF_LOAD_WORD, 0, 0, launcher.SECCOMP_NUMBER_OFFSET),
     (launcher.BPF_JUMP_IF_EQUAL, 0, 1, launcher.ALLOWED_SYSTEM_CALLS[sys.argv[1]]),

@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
 
 # Each request needs a majority. The code in ON_DAMAGE runs for a record with a wrong checksum.
 STORE_SOURCE = """

@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.build import assemble_test, load_plan
 from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
@@ -13,7 +14,6 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import RecordingFocus
 from weaklink.harness.recording.recorded_steps import ValueFormatter
 from weaklink.harness.recording.recording import Recording
-from weaklink.harness.runner.building.build import assemble_test, load_plan
 
 KEYS = (0, 1)
 SHORT_PLAN = {"workload": "register", "time_limit": "1.5s", "recovery_time": "0s", "rate": 40}

@@ -265,7 +265,7 @@ def run_scenario(
         hosts: Where the nodes run, as in a plan.
         required_actions: The action types that the driver must prepare for.
     """
-    from weaklink.harness.runner.building.components import build_system
+    from weaklink.harness.build.components import build_system
 
     name = system if isinstance(system, str) else system.name
     spec = SystemSpec(name, 3, system_options or {})

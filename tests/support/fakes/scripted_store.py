@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from weaklink import StateMachineSystem, plugin
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.harness.interfaces.state_machine import (
@@ -22,9 +23,8 @@ from weaklink.harness.interfaces.state_machine import (
 )
 from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.workloads.register import RegisterOptions, build_register_workload
 
 RESTART = {"fault": "kill", "targets": "n2", "at": "2s", "duration": "1s"}

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.live.retry_inconclusive import run_until_conclusive
+from weaklink.harness.build.build import load_built_plan, load_plan
 from weaklink.harness.history.op import OK
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import BULK_LOAD, group_by_step
 from weaklink.harness.results.run_directory import load_history
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
 
 
 def assert_all_features_work(

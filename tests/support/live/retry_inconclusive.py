@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 
 def run_until_conclusive(

@@ -15,7 +15,7 @@ from bench.ordinary_bugs.servers import (
     list_bundled_servers,
     load_server,
 )
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 
 
 def test_edit_replaces_its_only_match() -> None:

@@ -113,8 +113,8 @@ for late, verdict in ((False, "valid"), (True, "invalid")):
     test_store.test_store(late, verdict)
 heavy = {"numpy", "networkx", "matplotlib", "click", "rich"} & set(sys.modules)
 print(sorted(heavy), sorted(n for n in sys.modules if n.startswith(
-    ("weaklink.harness.drivers.sim", "weaklink.harness.drivers.live", "weaklink.harness.runner.run",
-     "weaklink.harness.runner.building.build", "weaklink.harness.cli", "weaklink.workloads",
+    ("weaklink.harness.drivers.sim", "weaklink.harness.drivers.live", "weaklink.harness.run",
+     "weaklink.harness.build.build", "weaklink.harness.cli", "weaklink.workloads",
      "weaklink.systems", "weaklink.harness.cli.main"))))
 from weaklink import *
 """

@@ -36,8 +36,8 @@ from weaklink.checker.zookeeper.order_search import check_by_search
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.store.history_loader import load
-from weaklink.harness.store.signature import FailureSignature
+from weaklink.harness.results.history_loader import load
+from weaklink.harness.results.signature import FailureSignature
 
 GOLDEN_FILE = DATA / "frozen.txt"
 # A new model has no earlier verdicts to preserve. test_oracle.py covers every registered model.

@@ -7,11 +7,11 @@ import pytest
 from bench.bugs.inject import SystemPatch, patch_node
 from bench.bugs.raft import patch_raft
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.build.components import build_system
+from weaklink.harness.build.seeded_bugs import system_bugs
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.system import StateMachineSystem, all_node_ids
 from weaklink.harness.interfaces.workload import copy_with
-from weaklink.harness.runner.building.components import build_system
-from weaklink.harness.runner.building.seeded_bugs import system_bugs
 
 
 @pytest.mark.parametrize(

@@ -14,11 +14,11 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.harness.interfaces.workload import Workload
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.workloads import REGISTRY
 from weaklink.workloads.counter import DISTINCT_AMOUNTS
 

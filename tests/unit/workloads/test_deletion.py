@@ -8,9 +8,9 @@ import pytest
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 
 @pytest.mark.parametrize(

@@ -18,13 +18,13 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, invoke, ok
 from weaklink.harness.interfaces.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.workloads import IMPORT_PATHS, MAELSTROM_PREFIX, REGISTRY
 
 # Workloads in these modules need znodes, which InMemoryStore does not implement.

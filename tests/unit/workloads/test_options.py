@@ -9,7 +9,7 @@ import pytest
 from tests.support.options import build_workload
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import options_type
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.workloads import IMPORT_PATHS, REGISTRY, SEEDED_BUG_MODULES
 
 

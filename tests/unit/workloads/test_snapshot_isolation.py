@@ -14,11 +14,11 @@ from tests.support.paths import ROOT
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, ok
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.workloads import REGISTRY
 
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)

@@ -16,11 +16,11 @@ from weaklink.apps.checkpoints.store import CheckpointError, CheckpointStore
 from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.cluster.config import extend_config
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.interactive.protocol import ClusterSetup
 from weaklink.harness.interactive.session import build_config
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.nemesis.actions import CLIENTS
 
 

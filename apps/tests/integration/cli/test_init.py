@@ -13,10 +13,10 @@ import yaml
 from weaklink.apps.cli.init import init_plan
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_USAGE
+from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.commands.smoke import format_advice
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.plans import plan_loader
-from weaklink.harness.runner.smoke import SmokeStep
+from weaklink.harness.run.smoke import SmokeStep
 
 SERVER = """
 import sys

@@ -19,7 +19,7 @@ from weaklink.apps.cli.init import init_compose_plan
 from weaklink.apps.compose import compose_trial
 from weaklink.apps.compose.compose_plan import draft_compose_plan
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.build import plan_loader
 
 DATA = ROOT / "apps/tests/data/compose"
 PLAN = Path("generated.yaml")

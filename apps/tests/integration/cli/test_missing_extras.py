@@ -15,8 +15,8 @@ from packaging.requirements import Requirement
 from tests.support.paths import ROOT
 from weaklink.apps.requirements import APPS_PACKAGES
 from weaklink.harness.base.exit_codes import EXIT_ERROR
+from weaklink.harness.build.plan_loader import PlanOverrides, build_plans
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, build_plans
 
 pytestmark = pytest.mark.quick
 

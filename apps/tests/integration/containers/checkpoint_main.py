@@ -17,10 +17,10 @@ from pathlib import Path
 from weaklink.apps.checkpoints.store import CheckpointStore
 from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.compose.containers.cluster import ContainerCluster
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.interactive.protocol import ClusterSetup
 from weaklink.harness.interactive.session import build_config
-from weaklink.harness.runner.building.build import load_plan
 
 
 def run_steps(store: Path, checkpoint: str, steps: list[str]) -> None:

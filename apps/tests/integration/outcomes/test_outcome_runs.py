@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.harness.build import build
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 SERVER = [sys.executable, str(Path(__file__).with_name("item_server.py")), "{client}"]
 # The write is called `read`, because names have no meaning.

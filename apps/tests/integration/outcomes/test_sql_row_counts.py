@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
-from weaklink.harness.runner.smoke import make_smoke_plan, run_smoke
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.executors.subprocess_run import run_in_user_namespace
+from weaklink.harness.run.smoke import make_smoke_plan, run_smoke
 
 
 @pytest.mark.real

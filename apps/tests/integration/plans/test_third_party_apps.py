@@ -10,8 +10,8 @@ import pytest
 
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import list_plans_in
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import list_plans_in
 
 PLANS = list_plans_in(ROOT / "apps/plans/services")
 

@@ -18,8 +18,8 @@ from tests.integration.plans.test_concurrent_faults import (
 from tests.support.builders.quorum_store import STORE_SOURCE, make_quorum_store_plan
 from weaklink.harness.base.durations import MS
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 # A single-value store that takes two seconds to recover its file.
 SLOW_STORE_SOURCE = """

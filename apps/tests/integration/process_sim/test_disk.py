@@ -17,9 +17,9 @@ from tests.support.seeds import Seeds
 from weaklink.apps.simulation.disk import DurabilityTracker
 from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 needs_cc = pytest.mark.skipif(

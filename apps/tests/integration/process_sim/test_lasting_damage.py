@@ -8,10 +8,10 @@ from typing import Any
 
 import yaml
 
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 API = """
 import itertools, os, socket, sys

@@ -11,8 +11,8 @@ from tests.integration.live.test_log_role_assertion_checks import (
     assert_restart_violations_reported,
     fake_node_plan,
 )
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

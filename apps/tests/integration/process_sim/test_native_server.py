@@ -24,13 +24,13 @@ from weaklink.apps.simulation.host import GuestProcess
 from weaklink.apps.simulation.native_server import NativeServer
 from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build import build
 from weaklink.harness.drivers.live.platforms.capability_probe import search_path
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 ENVIRONMENT = {"PATH": search_path(), "HOME": "/"}
 VALKEY = "valkey-server --port 7000 --bind 0.0.0.0 --protected-mode no --appendonly yes".split()

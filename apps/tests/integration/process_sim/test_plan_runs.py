@@ -14,12 +14,12 @@ from weaklink.apps.codes import AppNoteCode
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build import build
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 STORE_SOURCE = """
@@ -83,7 +83,7 @@ def make_store_plan(
 
 def run_without_report(plan: Plan, retention: Retention = Retention.HISTORIES) -> RunResult:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+        patch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
         return run_plan(plan, RunOptions(results_dir=Path("results"), retention=retention))
 
 
@@ -230,7 +230,7 @@ def test_secret_reaches_the_program_but_is_never_saved(monkeypatch: pytest.Monke
 def test_program_sees_the_same_paths_in_any_results_directory(
     launcher: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
     on_start = "print(sys.argv, os.getcwd(), os.path.realpath(file), os.environ, flush=True)"
     command = [*launcher, sys.executable, "store.py", "{client}", "{data}"]
     plan = make_store_plan(on_start, system={"command": command}, time_limit="100ms")
@@ -244,7 +244,7 @@ def test_program_sees_the_same_paths_in_any_results_directory(
 
 
 def test_crash_is_replayed_and_names_the_real_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
     plan = make_store_plan(on_request="os._exit(os.write(1, b'bye'))", time_limit="300ms")
     result = run_plan(plan, RunOptions(results_dir=Path("results"), replay_failure=True))
     assert result.replay and result.replay.status == "identical"

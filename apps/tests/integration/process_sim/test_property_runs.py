@@ -9,10 +9,10 @@ import pytest
 import yaml
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build import build
+from weaklink.harness.check.recheck import recheck_run
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 API_SOURCE = """
 import json, sys, threading

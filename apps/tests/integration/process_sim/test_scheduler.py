@@ -19,10 +19,10 @@ from weaklink.apps.simulation.scheduler import ROUND_DURATION, SeededScheduler
 from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.durations import US
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.schedule_choices import (
     MAX_SCHEDULE_CHOICES,
     shrink_schedule_choices,

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.harness.build import build
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 # The API answers 503 until a worker has registered.
 API = """
@@ -58,7 +58,7 @@ def run_with_worker(
     path = tmp_path / "plan.yaml"
     path.write_text(yaml.safe_dump(plan))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+        patch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
         return run_plan(build.load_built_plan(path).plan, RunOptions(results_dir=tmp_path / "runs"))
 
 

@@ -25,10 +25,10 @@ from apps.tests.support.generators.order_store import (
     draw_scenario,
 )
 from apps.tests.support.oracles.order_store import QueryTimes, describe_outcome, predict_outcomes
+from weaklink.harness.build import build
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 RUN_COUNTS = {"http": 44, "sql": 28, "redis": 28}
 QUICK_RUN_COUNT = 1  # For each protocol, without `--real`.

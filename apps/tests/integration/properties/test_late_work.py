@@ -16,12 +16,12 @@ from weaklink.apps.services.building.workload_builder import list_properties
 from weaklink.apps.sweep import sweep_cases
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.build import build
 from weaklink.harness.report.fault_bands import find_activity_end
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_directory import load_run
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.results.run_directory import load_run
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

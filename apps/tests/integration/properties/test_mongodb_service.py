@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.live.retry_inconclusive import run_until_conclusive
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.build import load_plan
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("system: mongodb")]
 PLAN = Path(__file__).parents[2] / "data" / "mongodb_shop" / "plan.yaml"

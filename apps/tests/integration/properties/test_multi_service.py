@@ -11,10 +11,10 @@ import pytest
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.apps.intercept.observed_steps import get_steps
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.check.check_suite import CheckSuite
+from weaklink.harness.check.recheck import build_recheck_checkers
 from weaklink.harness.history.history import load_jsonl
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.runner.checking.recheck import build_recheck_checkers
 
 pytestmark = pytest.mark.live
 

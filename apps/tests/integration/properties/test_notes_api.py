@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from tests.support.suites_plugin import NIGHT_ONLY
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 SERVER = Path(__file__).with_name("notes_server.py")
 ADD = {"post": "/notes", "service": "api", "json": {"id": "{unique}"}}

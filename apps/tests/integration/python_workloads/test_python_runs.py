@@ -11,15 +11,15 @@ import yaml
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
+from weaklink.harness.build import build
+from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.cli.main import main
+from weaklink.harness.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.history.history import History
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.plan_builder import BuiltPlan
-from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.runner.smoke import SmokeResult, make_smoke_plan, run_smoke
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.run.smoke import SmokeResult, make_smoke_plan, run_smoke
 
 SERVER = [sys.executable, str(Path(__file__).with_name("shop_server.py")), "{client}", "{data}"]
 KILL = {"fault": "kill", "at": "500ms", "duration": "200ms"}

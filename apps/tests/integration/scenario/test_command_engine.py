@@ -14,10 +14,10 @@ import pytest
 from apps.tests.support.scenario_runs import run_session, send_all
 from weaklink.apps.sweep.scenario.command_engine import EXPLANATION, REFUSAL
 from weaklink.apps.sweep.scenario.ports import ScenarioClient
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors import subprocess_run
+from weaklink.harness.executors import subprocess_run
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 

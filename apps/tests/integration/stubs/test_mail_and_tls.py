@@ -19,10 +19,10 @@ import yaml
 import weaklink
 from apps.tests.support.container_engines import DOCKER_GROUP, REMOTE_TCP, EngineSession, on_engines
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build import build
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

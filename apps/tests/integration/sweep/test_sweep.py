@@ -20,15 +20,15 @@ from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.sweep import request_cases, sweep_cases
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
+from weaklink.harness.build import build
 from weaklink.harness.cli.main import main
+from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.executors.execution import ExecutorConfig
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.fuzz_support import get_fuzz_support
 from weaklink.harness.search.random_plans import generate_plan
 

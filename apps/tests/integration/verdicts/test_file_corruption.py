@@ -25,7 +25,7 @@ OPERATIONS = {
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("weaklink.harness.runner.saving._render_report", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
 
 
 @pytest.mark.parametrize("on_request", ["", "is_failing and os._exit(1)"])

@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 
 import yaml
 
+from weaklink.harness.build import build
 from weaklink.harness.history.history import History
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 
 @dataclass(frozen=True)

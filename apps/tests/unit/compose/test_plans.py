@@ -9,7 +9,7 @@ import pytest
 from apps.tests.support.compose_files import require_compose
 from tests.unit.harness.plan.test_parser import SCALAR_SPELLINGS, read_plan_text
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.nemesis.catalog import CORRUPT_FILE
 
 

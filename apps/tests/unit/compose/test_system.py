@@ -17,8 +17,8 @@ from weaklink.apps.compose.container_spec import ContainerAddress, StartConditio
 from weaklink.apps.compose.containers.checkpoints import check_memory_mounts
 from weaklink.apps.compose.system import ComposeSystem
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.clients.requests import ServiceRequest
-from weaklink.harness.runner.building.build import load_built_plan
 
 FILE = Path("compose.yaml")
 SHOP = {

@@ -14,10 +14,10 @@ from weaklink.apps.intercept.actions import DisruptRequests
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.plan_builder import find_plan_errors
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.harness.search.shrink.simplification import generate_simpler_plans
 from weaklink.nemesis.actions import CLIENTS

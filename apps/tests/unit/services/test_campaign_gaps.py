@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.harness.search.test_campaign_gaps import make_run_with_data
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.search.campaign_gaps import CampaignEvidence
 
 

@@ -6,10 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.harness.runner.building.test_driver_options import (
-    check_invalid_option,
-    load_with_options,
-)
+from tests.unit.harness.build.test_driver_options import check_invalid_option, load_with_options
 from weaklink.apps.simulation.options import ProcessSimOptions
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode

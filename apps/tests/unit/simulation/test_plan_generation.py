@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from weaklink.apps.sweep.sweep_cases import find_sweep_targets
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.systems.databases.options import PostgresOptions, RedisOptions
 from weaklink.systems.databases.redis.server import RedisSystem

@@ -39,10 +39,10 @@ from weaklink.apps.sweep.session_spec import (
 from weaklink.apps.sweep.sweep_cases import SweepStatus
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.executors.execution import error_result
 from weaklink.harness.results.run_directory import write_json
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors.execution import error_result
 from weaklink.nemesis.actions import CLIENTS
 
 POST = StepEvent(Step(CLIENTS, "api", REQUEST.label), StepKind.WRITE, 1, protocol="http")

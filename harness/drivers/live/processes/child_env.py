@@ -62,8 +62,8 @@ def add_package_paths(
     if not packages:
         return variables
     # Nodes and the agents on SSH hosts import this module, and start faster without these.
-    from weaklink.harness.packages.installation import Installation
-    from weaklink.harness.packages.spec import PackageSource
+    from weaklink.harness.machine.installer.installation import Installation
+    from weaklink.harness.machine.installer.spec import PackageSource
 
     installation = Installation(packages)
     paths = {"PATH": installation.search_path}

@@ -20,7 +20,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.external_system import ExternalSystem, HostRequirement
 from weaklink.harness.interfaces.system import all_node_ids
-from weaklink.harness.packages.installation import Installation
+from weaklink.harness.machine.installer.installation import Installation
 
 _SHELLS = ("sh", "bash", "env")
 

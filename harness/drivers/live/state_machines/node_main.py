@@ -20,6 +20,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.build import components
 from weaklink.harness.drivers.live.capture.writer import RECEIVE, SEND, START, TIMER, CaptureWriter
 from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import NamedTimers, SkewedNodeClock
@@ -49,7 +50,6 @@ from weaklink.harness.interfaces.state_machine import (
     format_log_event,
 )
 from weaklink.harness.interfaces.system import StateMachineSystem
-from weaklink.harness.runner.building import components
 from weaklink.nemesis.runtime.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 
 # How long a node waits to connect to its peers, which may be busy, before it starts.

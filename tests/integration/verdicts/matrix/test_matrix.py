@@ -17,11 +17,11 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.generators import GeneratorBuilder
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_built_plan
-from weaklink.harness.runner.building.generators import GeneratorBuilder
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 CORRECT = (
     Behavior.LEADER_ONLY,

@@ -11,12 +11,12 @@ import pytest
 
 from tests.integration.verdicts.sabotage import stores
 from tests.integration.verdicts.sabotage.broken_operations import Defect, ModelSystem, Saboteur
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.generators import GeneratorBuilder
 from weaklink.harness.generator.script import EventTap
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.generators import GeneratorBuilder
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 MODEL_SYSTEM = f"{ModelSystem.__module__}:{ModelSystem.__name__}"
 

@@ -20,11 +20,11 @@ from weaklink.checker.base.budget import (
     resume_budget,
 )
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.cli import main
 from weaklink.harness.interfaces.checker import CheckBudget
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.results.history_loader import load
-from weaklink.harness.runner.checking.check_suite import CheckSuite
 
 
 def expired_limit(budget: CheckBudget) -> tuple[str, dict[str, Any]]:

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from tests.support.builders.histories import build_history, keyed_op
+from weaklink.harness.build.build import assemble_test, load_plan
+from weaklink.harness.check.check_suite import CheckSuite
+from weaklink.harness.check.run_gaps import find_unchecked_replicas
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.state_machine import make_node_state
-from weaklink.harness.runner.building.build import assemble_test, load_plan
-from weaklink.harness.runner.checking.check_suite import CheckSuite
-from weaklink.harness.runner.checking.run_gaps import find_unchecked_replicas
 from weaklink.nemesis.recorded.absent_nodes import omit_unrestored_replicas
 
 NODES = ("n1", "n2", "n3")

@@ -23,11 +23,11 @@ from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_registers import ExpiredBudget, check_sessions
 from weaklink import TransactionChecker
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 RYW, MR, MW, WFR = GUARANTEES
 STRONGER = {"causal", "sequential"}

@@ -9,11 +9,11 @@ import pytest
 
 from tests.support.builders.histories import history_from_rows
 from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
+from weaklink.harness.build.build import assemble_test, load_plan
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NO_TERM, Op
 from weaklink.harness.report.text.evidence import describe_role_changes
-from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.nemesis.runtime.actions import RoleTracker
 from weaklink.systems.craq.node import CraqNode
 from weaklink.systems.raft.node import RaftNode

@@ -25,8 +25,8 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.processes import control_channel
-from weaklink.harness.runner.building.build import load_plan
 
 CRASH_ERROR = InfrastructureError(
     "n1 crashed", code=ErrorCode.NODE_CRASHED, node="n1", exit_status=-9, log_tail="panic: x"

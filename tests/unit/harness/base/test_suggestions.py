@@ -11,7 +11,7 @@ import yaml
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.build.build import load_built_plan
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.commands.shrink import run_shrink
-from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.search import shrink
 
 

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
+from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.cli.summary import format_checks, format_run_summary
+from weaklink.harness.executors import execution
+from weaklink.harness.executors.execution import error_result
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.results.error_findings import error_to_finding
 from weaklink.harness.results.run_evidence import FaultCount, RunEvidence
 from weaklink.harness.results.run_result import CheckOutcome, format_headline
-from weaklink.harness.runner.executors import execution
-from weaklink.harness.runner.executors.execution import error_result
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
 
 COMMAND = "weaklink run demo-craq --seed 0"
 SIGNATURE = 'craq: node-crashes: node-crashed(output="KeyError")'

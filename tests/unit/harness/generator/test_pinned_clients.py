@@ -9,11 +9,11 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build import build
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.plan.schema import dump_plan
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.build import load_plan
 
 PLAN = {
     "name": "x",

@@ -12,12 +12,12 @@ from msgspec import UNSET
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.routing import RoutingGenerator
 from weaklink.harness.history.op import Op, invoke, observation
 from weaklink.harness.interfaces.driver import InvokeCommand
 from weaklink.harness.plan.schema import dump_plan
-from weaklink.harness.runner.building.build import load_plan
 
 PLAN = {"name": "x", "system": "raft", "workload": "register"}
 WRITE = invoke("write", 1)

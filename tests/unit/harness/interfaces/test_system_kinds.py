@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.build import components
 from weaklink.harness.interfaces import external_system as external
 from weaklink.harness.interfaces.driver import SystemSpec, select_driver
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import StateMachineSystem, System
-from weaklink.harness.runner.building import components
 
 NODE = external.NodeAddress("n1", "10.0.0.1", {"client": 7000})
 PROTOCOLS = {

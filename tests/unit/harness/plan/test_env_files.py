@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
-from weaklink.harness.runner.building.build import load_plan
 
 
 @pytest.fixture(autouse=True)

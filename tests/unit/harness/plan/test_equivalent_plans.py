@@ -13,11 +13,11 @@ import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
+from weaklink.harness.build.plan_loader import PlanOverrides, load_cells
 from weaklink.harness.cli.definitions.running import run as run_command
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_cells
-from weaklink.harness.runner.reproduction.repro_command import format_repro_command
+from weaklink.harness.results.repro_command import format_repro_command
 
 VARIABLES = {"PLAN_WORKLOAD": "set", "PLAN_DELAY": "7ms"}
 # YAML texts for each key. Many are equal in Python, but differ in their spelling or their type.

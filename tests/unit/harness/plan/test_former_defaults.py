@@ -20,10 +20,10 @@ import yaml
 from tests.support.paths import DATA
 from weaklink import systems, workloads
 from weaklink.harness.base.options import default_options, options_type
+from weaklink.harness.build.components import system_factory
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.runner.building.components import system_factory
 from weaklink.nemesis import faults
 
 KINDS = ("system", "workload", "fault", "driver")

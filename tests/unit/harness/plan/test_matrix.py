@@ -10,15 +10,11 @@ import pytest
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import PlanOverrides, find_plans_for_system, load_plans
+from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.executors.execution import ExecutorConfig
-from weaklink.harness.runner.plans.plan_loader import (
-    PlanOverrides,
-    find_plans_for_system,
-    load_plans,
-)
-from weaklink.harness.runner.reproduction.repro_command import format_repro_command
+from weaklink.harness.results.repro_command import format_repro_command
 
 PLAN = Path("plan.yaml")
 PROTOCOLS = """

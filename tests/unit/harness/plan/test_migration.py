@@ -10,10 +10,10 @@ import pytest
 
 from tests.support.builders.programs import client_options
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.plan.migration import add_former_outcomes, dump_saved_plan
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_built_plan
 from weaklink.harness.search.failures import is_covered_by
 
 FORMAT_1 = "# Results format: 1\n"

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.support.paths import bundled_system_plans
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.plan.migration import dump_saved_plan
@@ -23,7 +24,6 @@ from weaklink.harness.plan.schema import (
     list_package_names,
 )
 from weaklink.harness.results.history_loader import load as load_history
-from weaklink.harness.runner.building.build import load_plan
 
 BUNDLED_PLANS = bundled_system_plans()
 MINIMAL_PLAN = "system: craq\nworkload: register\n"

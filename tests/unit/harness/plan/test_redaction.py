@@ -14,7 +14,7 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
-from weaklink.harness.runner.driving import OpRecorder
+from weaklink.harness.run.driving import OpRecorder
 
 TOKEN = 'sk/9Xq"7-live'
 

@@ -23,6 +23,7 @@ from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import report
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
@@ -33,7 +34,6 @@ from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.verdicts import summarize_verdicts
 from weaklink.harness.results.run_directory import find_first_plot
 from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected
-from weaklink.harness.runner.plans.plan_info import describe_system
 
 pytestmark = pytest.mark.xdist_group("drawn")  # Render the shared report only once.
 

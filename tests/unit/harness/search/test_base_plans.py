@@ -11,12 +11,12 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_loader import PlanOverrides, find_searched_path
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import flatten_options
+from weaklink.harness.machine.doctor import host_probes
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import flatten_options
-from weaklink.harness.runner.doctor import host_probes
-from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_searched_path
 from weaklink.harness.search.accepted_file import get_accepted_path
 from weaklink.harness.search.api import fuzz
 from weaklink.harness.search.base_plans import exclude_unavailable_faults, load_base_plans

@@ -11,12 +11,12 @@ from weaklink.checker.run.stats import StatsChecker
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import RunResult, compare_with_expected
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,
     CampaignEvidence,

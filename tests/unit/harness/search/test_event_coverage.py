@@ -11,13 +11,13 @@ import pytest
 from weaklink.harness.analysis.event_coverage import AimedFault
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.file_globs import generalize_path
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.check.trigger_hits import find_trigger_hits
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, NEMESIS, WATCH, Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.checking.trigger_hits import find_trigger_hits
-from weaklink.harness.runner.run import run_plan
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.event_tracker import EventTracker
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.nemesis.runtime.triggers import TriggerSet

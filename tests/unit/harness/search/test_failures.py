@@ -7,12 +7,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.results.run_directory import SHRUNK_PLAN_FILE
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import FAILURES_FILE
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
 from weaklink.harness.search.shrink.saved_run import ShrinkResult
 

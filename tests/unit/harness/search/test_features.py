@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import find_safe_settings
 from weaklink.harness.history.history import History
+from weaklink.harness.machine.doctor import host_probes
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import find_safe_settings
-from weaklink.harness.runner.doctor import host_probes
 from weaklink.harness.search.base_plans import exclude_missing_features
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.random_plans.features import (

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.runner.building.build import build_plan, load_plan
-from weaklink.harness.runner.doctor import host_probes
+from weaklink.harness.build.build import build_plan, load_plan
+from weaklink.harness.machine.doctor import host_probes
 from weaklink.nemesis.actions import ClusterView
 from weaklink.nemesis.episodes.visits import list_visits
 from weaklink.nemesis.runtime.target_resolution import list_candidates

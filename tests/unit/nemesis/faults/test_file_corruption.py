@@ -16,9 +16,9 @@ from tests.support.fakes.nemesis_cluster import (
 )
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.nemesis.actions import CorruptFile
 from weaklink.nemesis.catalog import CORRUPT_FILE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes

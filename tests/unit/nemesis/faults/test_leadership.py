@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLAN = {
     "workload": "register",

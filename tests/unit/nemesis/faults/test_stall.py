@@ -12,8 +12,8 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.nemesis.actions import StallThreads, StopStalls
 
 

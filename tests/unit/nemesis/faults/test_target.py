@@ -13,7 +13,7 @@ from tests.support.fakes.nemesis_cluster import (
 )
 from tests.support.options import option_errors
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.nemesis.actions import ClusterView, Role
 from weaklink.nemesis.runtime.target_resolution import explain_no_match, resolve_nodes
 from weaklink.nemesis.schedule.injections import cycle_targets

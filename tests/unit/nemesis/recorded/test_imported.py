@@ -14,7 +14,7 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.report.fault_bands import list_fault_bands
-from weaklink.harness.store.history_loader import load
+from weaklink.harness.results.history_loader import load
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 

@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build import build
+from weaklink.harness.build.plan_builder import find_plan_errors
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building import build
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 from weaklink.nemesis.runtime.file_operations import FileOperation

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.nemesis.scenarios.timeline import Failovers, Injection, Moment, NodesOf, Timeline
 
 

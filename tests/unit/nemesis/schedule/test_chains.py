@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 
 FIRST = {"fault": "partition", "label": "old", "targets": "leader", "at": "1s", "duration": "1s"}

@@ -10,10 +10,10 @@ import pytest
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals, nemesis_events
 
 N1_DOWN = {"fault": "kill", "targets": "n1", "at": "1s", "duration": "1s"}

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.build.build import load_built_plan
 from weaklink.nemesis.validation.limits import warn_untolerated_faults
 
 SILENT_WIPE = {"fault": "kill", "silent_wipe": True}

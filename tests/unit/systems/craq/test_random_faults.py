@@ -21,11 +21,11 @@ from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, check
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.build.components import build_system
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, invoke
 from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
 from weaklink.harness.interfaces.workload import CORRECT
-from weaklink.harness.runner.building.components import build_system
 from weaklink.nemesis.actions import (
     CLIENTS,
     Action,

@@ -14,10 +14,10 @@ from tests.support.database_guarantees import (
     list_values,
     make_guarantee_plan,
 )
+from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.building.plan_builder import is_runnable
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import (
     DISK_LOSSES,
     list_maintenance_tasks,

@@ -9,10 +9,10 @@ import pytest
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionErrors, options_type
 from weaklink.harness.base.plugins import import_object
+from weaklink.harness.build import components
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.interfaces.system import all_node_ids
-from weaklink.harness.runner.building import components
 from weaklink.systems import EXTERNAL_SYSTEMS
 
 BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})

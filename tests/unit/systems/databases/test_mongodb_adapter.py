@@ -11,14 +11,14 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionErrors
+from weaklink.harness.build.components import build_system
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.components import build_system
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.nemesis.actions import REMOVE_NODE, TRANSFER
 from weaklink.systems.databases.mongodb.server import MongoSystem
 from weaklink.systems.databases.options import MongoOptions

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from weaklink.harness.base.options import OptionCode, OptionErrors
+from weaklink.harness.build.components import build_system
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.interfaces.server_settings import ReportsSettings, SettingReason
 from weaklink.harness.interfaces.system import all_node_ids
-from weaklink.harness.runner.building.components import build_system
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.database import database_password
 

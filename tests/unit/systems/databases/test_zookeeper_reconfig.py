@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.systems.databases.zookeeper.server import RECONFIG_LAUNCH_SCRIPT
 
 

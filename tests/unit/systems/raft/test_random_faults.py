@@ -9,9 +9,9 @@ from tests.support.random_faults import StressRun, register_op_factory, run_stre
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, check
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.build.components import build_system
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver import SystemSpec
-from weaklink.harness.runner.building.components import build_system
 
 CLUSTER_SIZES = (3, 3, 5, 4, 2, 1)
 

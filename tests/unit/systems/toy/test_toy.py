@@ -19,11 +19,11 @@ from weaklink import CasRegisterModel, check
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.build.components import build_system
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import FAIL, INVOKE, OK, invoke
 from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
 from weaklink.harness.interfaces.state_machine import Persist, Send
-from weaklink.harness.runner.building.components import build_system
 from weaklink.nemesis.actions import Action, ClusterView, DropLinks
 from weaklink.systems.toy import (
     ToyHeartbeat,

@@ -18,12 +18,12 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.build.components import build_system
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, WATCH, Op, invoke
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.runner.building.components import build_system
 from weaklink.nemesis.actions import Action, ClusterView, DropLinks
 
 CLUSTER_SIZES = (3, 3, 5, 4, 2, 1)

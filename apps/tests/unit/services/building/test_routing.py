@@ -17,8 +17,8 @@ from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import assemble_test, load_built_plan, load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.build.build import assemble_test, load_built_plan, load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.systems.programs.system import ServicesSystem
 
 ORDER = {"post": "/orders", "json": {"id": "{unique}"}}

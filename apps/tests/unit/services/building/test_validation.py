@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.harness.runner.building.test_validation import (
+from tests.unit.harness.build.test_validation import (
     INVALID_SYSTEMS,
     check_error_in_upgrade,
     format_issues,
@@ -14,8 +14,8 @@ from tests.unit.harness.runner.building.test_validation import (
     write_plan,
 )
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_built_plan, load_plan
 from weaklink.harness.plan.schema import ComponentSpec, dump_plan
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
 
 PROPERTY = "properties: [{name: it is up, always: {get: /, expect: not_empty}}]\n"
 

@@ -8,7 +8,7 @@ import pytest
 
 from weaklink.apps.services.properties.language_limits import PYTHON_HINT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.build.build import load_built_plan
 
 
 def validate(query: dict[str, Any], note: str = "", **workload: Any) -> None:

@@ -10,7 +10,7 @@ import pytest
 from apps.tests.unit.services.workload.test_service_request import http, run_op
 from weaklink.apps.services.operation_report import get_operation_report
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.build.build import load_built_plan
 
 FALSE = "assertion-failed"
 QUESTION = "incomparable"

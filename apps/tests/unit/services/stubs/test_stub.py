@@ -19,7 +19,7 @@ from weaklink.apps.services.stubs.server import StubServer, serve_http
 from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.build.build import load_plan
 from weaklink.systems.programs.service_options import ServicesOptions
 from weaklink.systems.programs.system import ServicesSystem
 

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.runner.building import build
+from weaklink.harness.build import build
 
 GET = {"get": "/"}
 CAPTURE = {"get": "/", "capture": {"kind": "headers.content-type"}}

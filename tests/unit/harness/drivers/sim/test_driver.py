@@ -13,13 +13,13 @@ from tests.support.conformance.scenario import InjectActions, RunOp, Scenario, W
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.build.components import build_noop_nemesis
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
 from weaklink.harness.interfaces.state_machine import SetTimer, make_node_state
-from weaklink.harness.runner.building.components import build_noop_nemesis
 from weaklink.nemesis.actions import DropLinks, KillNode, PauseNode, ResumeNode, StartNode
 
 

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from tests.support.seeds import Seeds
+from weaklink.harness.build.build import assemble_test, load_plan
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.runner.building.build import assemble_test, load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 SECONDS = 10
 # Each fault, and whether two of the three nodes must make progress during it.

@@ -14,6 +14,7 @@ from tests.support.recording_oracle import SimulatorTruth, find_recording_errors
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
@@ -30,10 +31,8 @@ from weaklink.harness.recording.recording import (
     Recording,
     load_recording,
 )
-from weaklink.harness.runner import run, saving
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.reproduction import sim_recording
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run import run_plan as run, saving, sim_recording
+from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.systems.raft.kv_state_machine import Put
 from weaklink.systems.raft.kv_store import KvReplica, RaftStore
 from weaklink.systems.raft.node import RaftNode

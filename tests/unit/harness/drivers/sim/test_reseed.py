@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.op import Op
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 DUPLICATION_FAULT = {
     "fault": "packet",

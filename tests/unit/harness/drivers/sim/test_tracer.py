@@ -9,15 +9,15 @@ import pytest
 
 from tests.support.browser import Browser
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.build.build import assemble_test, load_plan
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.drivers.sim.tracer import sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.recording.recording import load_recording
 from weaklink.harness.report.text.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner import run, saving
-from weaklink.harness.runner.building.build import assemble_test, load_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run import run_plan as run, saving
+from weaklink.harness.run.options import RunOptions
 from weaklink.systems.raft.kv_state_machine import KvStateMachine
 from weaklink.systems.raft.node import RaftNode
 

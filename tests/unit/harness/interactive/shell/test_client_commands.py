@@ -8,12 +8,12 @@ import pytest
 from msgspec import UNSET
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.build.components import build_system
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.interactive.shell.client_commands import CommandSet, ShellRequest
 from weaklink.harness.interactive.shell.prompt import create_command_set
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.state_machine import make_node_state
-from weaklink.harness.runner.building.components import build_system
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY
 
 

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
+from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op, observation
@@ -28,7 +29,6 @@ from weaklink.harness.report.swimlanes import (
     index_calls,
     list_observations,
 )
-from weaklink.harness.runner.plans.plan_info import describe_system
 
 
 def make_call(process: int, start: int, end: int, session: str) -> Call:

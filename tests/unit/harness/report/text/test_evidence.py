@@ -12,6 +12,8 @@ from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, fault_op
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.summary import format_run_summary
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
@@ -20,10 +22,8 @@ from weaklink.harness.report.text.evidence import collect_evidence, describe_fau
 from weaklink.harness.report.text.junit import write_junit_xml
 from weaklink.harness.results.run_evidence import FaultCount
 from weaklink.harness.results.run_result import compare_all_with_expected
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.checking.recheck import recheck_run
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 
 PLAN = Plan("plain", ComponentSpec("raft"), ComponentSpec("set"), nemesis=(ComponentSpec("kill"),))
 CHECKS: dict[str, dict[str, Any]] = {

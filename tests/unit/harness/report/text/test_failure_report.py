@@ -17,6 +17,9 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.describe.plan_info import describe_system
+from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
 from weaklink.harness.interfaces.checker import CheckResult, DependencyEdge, LogExcerpt, Verdict
@@ -32,9 +35,6 @@ from weaklink.harness.report.text.failure_report import (
     ShrinkSummary,
 )
 from weaklink.harness.results.run_result import compare_with_expected
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.plans.plan_info import describe_system
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.search.shrink.shrinker import describe_removals
 
 PLAN = Plan(

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
 from weaklink.harness.results.run_result import CheckOutcome
-from weaklink.harness.runner.plans.plan_info import describe_system
 
 
 def make_plan(bug: str = "", workload_bug: str = "") -> Plan:

@@ -11,11 +11,11 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_built_plan, load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import load_built_plan, load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.failures import is_covered_by
 from weaklink.harness.search.random_plans import boundary_values, generate_plan
 from weaklink.harness.search.random_plans.cluster_config import list_fuzzable_settings

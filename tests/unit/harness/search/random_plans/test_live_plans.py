@@ -18,14 +18,14 @@ from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.executors.execution import as_run_result
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalCapabilities, ExternalSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.executors.execution import as_run_result
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
 from weaklink.harness.search.api import build_options
 from weaklink.harness.search.events import RunFinished
 from weaklink.harness.search.fuzz import fuzz_search
@@ -259,7 +259,7 @@ def test_live_run_is_reproduced_from_its_saved_plan(
         generated.append(plan)
         raise InfrastructureError("no cluster", code=ErrorCode.NODE_START_FAILED)
 
-    monkeypatch.setattr("weaklink.harness.runner.run.run_and_record", fail_to_start)
+    monkeypatch.setattr("weaklink.harness.run.run_plan.run_and_record", fail_to_start)
     monkeypatch.chdir(tmp_path)
     Path("base.yaml").write_text("{system: raft, workload: register, driver: live}")
     (run,) = weaklink.fuzz("base.yaml", "time_limit=9s", max_time="0s", seed=1).runs
@@ -294,7 +294,7 @@ def test_index_page_says_what_a_search_left_out(
     def fail_to_start(*arguments: object) -> None:
         raise InfrastructureError("no cluster", code=ErrorCode.NODE_START_FAILED)
 
-    monkeypatch.setattr("weaklink.harness.runner.run.run_and_record", fail_to_start)
+    monkeypatch.setattr("weaklink.harness.run.run_plan.run_and_record", fail_to_start)
     monkeypatch.chdir(tmp_path)
     Path("base.yaml").write_text(
         f"{{system: '{__name__}:UndeclaredStore', workload: register, driver: live, "

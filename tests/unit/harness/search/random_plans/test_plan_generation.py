@@ -9,14 +9,14 @@ import pytest
 from tests.support.paths import bundled_system_plans
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND, parse_duration
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_builder import find_plan_errors
+from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.plan_builder import find_plan_errors
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans
 from weaklink.harness.search.random_plans.cluster_config import ensure_lock_contention
 from weaklink.nemesis.catalog import STANDARD_FAULTS, get_declared_name

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
+from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
 from weaklink.harness.search.shrink.shrinker import shrink_run

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, parse_duration
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.random_plans.stalls import add_random_stalls
 from weaklink.harness.search.search_space import list_searched_faults

@@ -16,7 +16,11 @@ from msgspec.structs import replace
 from bench.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.build.safe_settings import omit_settings
 from weaklink.harness.cli.main import main
+from weaklink.harness.executors.execution import run_catching_errors
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
@@ -25,12 +29,8 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.results.run_result import failure_signatures
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.harness.runner.building.build import load_plan
-from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.building.safe_settings import omit_settings
-from weaklink.harness.runner.executors.execution import run_catching_errors
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans.system_settings import find_thresholds
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults

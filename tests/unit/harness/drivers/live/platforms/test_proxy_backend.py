@@ -9,10 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.live.platforms.backend_selection import select_fabric
-from weaklink.harness.runner.building.build import load_built_plan
 
 PLAN: dict[str, Any] = {
     "system": {

@@ -1,0 +1,1 @@
+"""Answer questions about plans and components without running them."""

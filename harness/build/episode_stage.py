@@ -1,0 +1,212 @@
+"""The stage of a run in which its episodes take place, each followed by its checks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import cycle
+
+from msgspec import Struct, json
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.build.plan_builder import BuiltPlan
+from weaklink.harness.generator.base import thread_mask
+from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
+from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
+from weaklink.harness.generator.work_limits import limit_pending
+from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
+from weaklink.harness.interfaces.driver import (
+    REPLICAS_BEHIND,
+    REPLICAS_DIFFER,
+    REPLICAS_SETTLED,
+    CheckReplicasCommand,
+    select_driver,
+)
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.service_check import STAGE_F, RunStage, ServiceReport
+from weaklink.nemesis.episodes.observer import ServiceObserver
+from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, IdleClients, VisitResult
+from weaklink.nemesis.episodes.visits import EpisodeVisit, list_visits
+from weaklink.nemesis.recorded.episodes import (
+    EPISODE_END_F,
+    EPISODE_START_F,
+    EpisodeEnd,
+    EpisodeStart,
+    ReplicaOutcome,
+)
+from weaklink.nemesis.targets import NameKind, list_names
+from weaklink.workloads.service_check import ServiceCheck
+from weaklink.workloads.watcher import WorkloadWatcher
+
+# Reads that have no rate would overload a small server, if all the many clients sent them at once.
+MAX_PENDING_READS = 6
+_REPLICA_OUTCOMES = {
+    REPLICAS_SETTLED: ReplicaOutcome.EQUAL,
+    REPLICAS_DIFFER: ReplicaOutcome.DIFFERENT,
+    REPLICAS_BEHIND: ReplicaOutcome.BEHIND,
+}
+
+
+class RecoveryChecks(Struct, frozen=True):
+    """What decides whether a system has recovered. The stages of a run share it.
+
+    Attributes:
+        report: Receives the findings.
+        check: The service check, unless the workload has no sequence for it.
+        watcher: Follows the faults, and decides for a workload without a sequence.
+        timeout: How long such a workload continues if the system does not recover.
+    """
+
+    report: ServiceReport
+    check: ServiceCheck | None
+    watcher: WorkloadWatcher
+    timeout: Nanos
+
+
+class EpisodeStage:
+    """Runs the visits of a plan, until all have passed or one has left the system broken.
+
+    The workload runs only during a visit. In between, the clients are free for the checks.
+
+    Args:
+        built: The plan and its components.
+        runner: The script runner of the service check.
+        recovery: What decides whether the system has recovered.
+        has_alarm: Returns whether a violation has been found, at which the run must stop.
+    """
+
+    def __init__(
+        self,
+        built: BuiltPlan,
+        runner: ScriptRunner,
+        recovery: RecoveryChecks,
+        has_alarm: Callable[[], bool],
+    ) -> None:
+        self._built = built
+        self._runner = runner
+        self._recovery = recovery
+        self._has_alarm = has_alarm
+        self._has_reached_event_limit = False
+        self._gate = WorkloadGate()
+        self._observer = ServiceObserver(recovery.report)
+        self._pacer = EpisodePacer(
+            built.plan,
+            built.system,
+            built.faults,
+            self._observer,
+            self._is_over,
+            self._reserve_clients,
+        )
+
+    def build(self, workload: gen.Generator) -> gen.Generator:
+        """Return the generator of the stage. `workload` uses only the clients' threads."""
+        control = EventTap(self._runner.run(self._run_visits()), self._record_event)
+        return GatedWorkload(control, workload, self._gate)
+
+    def _record_event(self, event: Op) -> None:
+        self._observer.record(event)
+        self._recovery.watcher.record(event)
+        if event.f == EVENT_LIMIT_F and event.process == WATCH:
+            self._has_reached_event_limit = True
+
+    def _is_over(self) -> bool:
+        return self._has_reached_event_limit or self._has_alarm()
+
+    def _reserve_clients(self, idle: IdleClients) -> None:
+        """Keep some clients idle, if the workload can do without any client."""
+        threads = []
+        if self._built.workload.supports_pinned_clients:
+            homes = self._recovery.report.homes
+            for node, share in idle.items():
+                threads += [thread for thread, home in enumerate(homes) if home == node][share]
+        self._gate.reserved_threads = thread_mask(threads)
+
+    def _run_visits(self) -> Script[None]:
+        plan = self._built.plan
+        visits = list_visits(plan, self._built.system)
+        deadline = self._runner.now + plan.time_limit
+        for number, visit in enumerate(cycle(visits), 1):
+            if self._is_over() or (number > len(visits) and self._runner.now >= deadline):
+                return
+            yield _record(
+                EPISODE_START_F, EpisodeStart(visit.name, visit.target_text, number, len(visits))
+            )
+            outcome = yield from self._run_visit(visit)
+            yield _record(EPISODE_END_F, outcome)
+            is_settled = outcome.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
+            if outcome.recovery_time is None or not is_settled:
+                return  # Later faults could repair the damage.
+            if outcome.skipped_faults and self._lacks_role(visit):
+                return  # The run cannot pass, and each later visit would wait for the role too.
+
+    def _lacks_role(self, visit: EpisodeVisit) -> bool:
+        """Return whether a visit that the plan demands is to a role that no node has ever had."""
+        roles = {name.word for name in list_names([visit.target], NameKind.ROLE)}
+        demands_all = self._built.plan.thresholds.all_faults_applied
+        return bool(demands_all and roles - self._observer.reported_roles)
+
+    def _run_visit(self, visit: EpisodeVisit) -> Script[EpisodeEnd]:
+        result = VisitResult()
+        yield record_event(STAGE_F, RunStage.WORKLOAD.value)
+        self._gate.is_open = self._gate.is_listening = True
+        yield self._pacer.perform(visit, result), self._continue_until_recovered(), self._close_gate
+
+        recovery_time = yield from self._check_service(result.healed_at)
+        replicas = ReplicaOutcome.NOT_COMPARED
+        if recovery_time is not None:
+            replicas = yield from self._compare_replicas()
+            if replicas is not ReplicaOutcome.BEHIND and self._built.workload.checkpoint_reads:
+                reads = self._built.workload.checkpoint_reads()
+                yield gen.clients(limit_pending(MAX_PENDING_READS, reads))
+        return EpisodeEnd(
+            nodes=result.nodes,
+            skipped_faults=tuple(result.skipped_faults),
+            failover=result.failover,
+            healed_at=result.healed_at,
+            recovery_time=recovery_time,
+            replicas=replicas,
+        )
+
+    def _continue_until_recovered(self) -> gen.Generator:
+        """Keep a workload without a service check running, until each operation works again."""
+        watcher = self._recovery.watcher
+
+        def wait(ctx: gen.Context) -> gen.GeneratorLike:
+            return gen.sleep(POLL_INTERVAL) if watcher.needs_requests(ctx.time) else None
+
+        return gen.time_limit(self._recovery.timeout, wait)
+
+    def _close_gate(self, ctx: gen.Context) -> None:
+        self._gate.is_open = False
+
+    def _check_service(self, healed_at: Nanos) -> Script[Nanos | None]:
+        """Return how long the system took to serve after the healing, or None if it never did."""
+        report = self._recovery.report
+        check = self._recovery.check
+        watcher = self._recovery.watcher
+        if check is None:
+            report.failure = watcher.find_failure()
+            last_failure = watcher.last_failure
+        else:
+            yield record_event(STAGE_F, RunStage.SERVICE_CHECK.value)
+            yield check.wind_down()
+            self._gate.is_listening = False
+            check.exempt_nodes = watcher.find_exempt_nodes()
+            yield from check.await_recovery(watcher.starting_nodes, is_brief=True)
+            last_failure = check.last_failure
+        return None if report.failure else max(0, last_failure - healed_at)
+
+    def _compare_replicas(self) -> Script[ReplicaOutcome]:
+        system = self._built.system
+        driver = select_driver(self._built.plan.driver, system)
+        can_compare = driver is DriverKind.SIM or not self._built.plan.driver.is_simulated
+        # A node that is removed or damaged may differ, which only the final check allows for.
+        has_exempt_nodes = bool(self._recovery.watcher.find_exempt_nodes())
+        if not (can_compare and system.reports_state) or len(system.nodes) < 2 or has_exempt_nodes:
+            return ReplicaOutcome.NOT_COMPARED
+        answer = yield from self._runner.ask_driver(CheckReplicasCommand(), *_REPLICA_OUTCOMES)
+        return _REPLICA_OUTCOMES[answer.value]
+
+
+def _record(f: str, value: Struct) -> gen.Generator:
+    return record_event(f, json.decode(json.encode(value)))

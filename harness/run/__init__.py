@@ -1,0 +1,14 @@
+"""Execute one run of a plan. Start with `run_plan`.
+
+- `driving` executes the workload and the faults, while `log_monitor` reads the nodes' logs.
+  `guest_main` does the same inside a guest of the driver `vm`.
+- `saving` keeps or discards the run's directory, and writes its report.
+- `failure_replay` repeats a failed simulated run at once, and `replay` repeats a saved run.
+- `smoke` performs each operation once, without faults.
+
+A simulated run with a violation is repeated in a simulator that tracks each message, to save the
+recording that its page draws (`sim_recording`). A run without a violation is recorded only on
+request, around one operation. `weaklink report` then simulates the saved plan again, and keeps the
+recording only if the history is the same. A saved plan is untrusted, so `is_safe_to_simulate`
+admits only bundled components.
+"""

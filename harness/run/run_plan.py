@@ -1,0 +1,113 @@
+"""Execute one run of a plan: build, drive, check, replay a failure, and report.
+
+Every command that runs a plan arrives at `run_plan`, so this is the place to start reading.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.build.build import build_plan
+from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.check.accepted_failures import put_new_finding_first
+from weaklink.harness.check.run_checks import start_checks
+from weaklink.harness.check.run_summary import (
+    build_run_result,
+    measure_time_use,
+    summarize_verdicts,
+)
+from weaklink.harness.check.stored_files import find_file_kinds
+from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.driving import (
+    FinishedRun,
+    RunStart,
+    build_test,
+    enable_capture,
+    run_and_record,
+)
+from weaklink.harness.run.failure_replay import replay_failure
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.saving import RunSaver
+
+_DEFAULT_OPTIONS = RunOptions()
+
+
+def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
+    """Run a plan once, check its history, and save the run as `options` say.
+
+    Raises:
+        InfrastructureError: If the cluster cannot be started.
+        KeyboardInterrupt: After the history so far has been saved.
+    """
+    start = RunStart(options.started or datetime.now().astimezone(), time.monotonic())
+    if isinstance(runnable, Plan) and runnable.has_standard_test:
+        runnable = build_plan(runnable)  # The saved plan must list the episodes.
+    plan = as_plan(runnable)
+    saver = RunSaver(plan, options, start.date)
+
+    with ExitStack() as cleanup:
+        # 1. Build the driver, the generator of operations and faults, and the checkers.
+        test = build_test(runnable, options.hook)
+        saver.open_before_run(test.capabilities)
+        if saver.directory and options.retention is not Retention.NONE:
+            test = enable_capture(test, cleanup)
+
+        # 2. Drive the system through the workload and the faults, and record the history.
+        run = run_and_record(plan, test, saver.directory, options.on_status)
+
+        # 3. Check the history, and compare the verdicts with what the plan expects.
+        driven_s = start.elapsed_s()
+        check_results = _check_history(run, options, start)
+        result = build_run_result(run, check_results, options, start)
+        result = replace(result, time_use=measure_time_use(run, start, driven_s))
+        if saver.directory:
+            kinds = find_file_kinds(
+                plan, test.driver_config.system, run.history, saver.directory.path
+            )
+            result = replace(result, file_kinds=kinds)
+        result = saver.open_after_run(run, result)
+
+        # 4. If a simulated run failed, find out whether its seed reproduces the failure.
+        if _should_replay(plan, options, result):
+            saver.save_provisional(result)
+            replay = replay_failure(run, result, start)
+            result = replace(result, replay=replay, notes=(*replay.to_notes(), *result.notes))
+
+        # 5. Write the report and the results.
+        return saver.finish(run, check_results, result)
+
+
+def _check_history(
+    run: FinishedRun, options: RunOptions, start: RunStart
+) -> dict[str, CheckResult]:
+    """Return the result of each check by name.
+
+    The verdicts are announced first, because explaining an anomaly can take much longer.
+    """
+    suite, other_results = start_checks(run)
+    if run.plan.expects_findings:
+        suite.explain(findings_only=options.findings_only)
+    if options.on_verdict:
+        options.on_verdict(summarize_verdicts(run, suite.results | other_results, start))
+
+    explained = suite.explain(findings_only=options.findings_only) | other_results
+    check_results = {
+        name: put_new_finding_first(run.plan, name, result, options.accepted_failures)
+        for name, result in explained.items()
+    }
+    if options.on_checked:
+        options.on_checked(run.history, check_results)
+    return check_results
+
+
+def _should_replay(plan: Plan, options: RunOptions, result: RunResult) -> bool:
+    if not (options.replay_failure and plan.driver.is_simulated):
+        return False
+    return result.exit_code == EXIT_FAILED and result.signature not in options.known_failures

@@ -1,1 +1,0 @@
-"""Watch the operations and the logs of a run while it is in progress."""

@@ -1,1 +1,0 @@
-"""Find, load, describe and generate plans for the commands."""
