@@ -21,6 +21,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.apps.services.workload_options import CustomWorkloadOptions
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import (
@@ -33,7 +34,6 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
-from weaklink.harness.interfaces.workload import WorkloadOptions
 
 GENERATED_PLACEHOLDER = re.compile(
     r"\{(?:([a-z_]\w*)=)?(unique|-?\d+\.\.-?\d+"
@@ -84,7 +84,7 @@ class OperationOptions(ServiceRequest):
 OperationRequests = OperationOptions | Annotated[list[OperationOptions], Meta(min_length=1)]
 
 
-class OperationsOptions(WorkloadOptions):
+class OperationsOptions(CustomWorkloadOptions):
     """Custom operations against the plan's services, checked by the plan's properties.
 
     Attributes:
@@ -101,6 +101,7 @@ class OperationsOptions(WorkloadOptions):
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each misplaced `weight` or `min_ok_ops`, and an ambiguous `login`."""
+        yield from super().find_errors()
         for name, requests in self.operations.items():
             for path, request in _pair_with_paths(("operations", name), requests)[1:]:
                 message = "applies to the whole operation; move it to the first request"

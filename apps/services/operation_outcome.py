@@ -46,8 +46,8 @@ def may_be_truncated(response: ServiceResponse) -> bool:
 def combine_outcomes(requests: Sequence[RequestOutcome]) -> RequestOutcome:
     """Return the outcome of an operation: its type, and the most serious error of its requests.
 
-    The operation had no effect if the plan declares that, or if each request was either rejected
-    or a successful read.
+    The operation had no effect if the plan declares that, or if each request either had none or was
+    a successful read. It is a rejection if only rejected writes keep that from being known.
     """
     cause = max(
         (request for request in requests if request.code),
@@ -62,10 +62,15 @@ def combine_outcomes(requests: Sequence[RequestOutcome]) -> RequestOutcome:
     )
     if cause.type == OK or cause.is_declared:
         return cause
-    had_no_effect = all(
-        request.type == FAIL or (request.type == OK and request.is_read) for request in requests
-    )
-    return replace(cause, type=FAIL if had_no_effect else INFO)
+    possible_writes = [request for request in requests if _may_have_written(request)]
+    if not possible_writes:
+        return replace(cause, type=FAIL)
+    is_rejection = all(request.is_rejection for request in possible_writes)
+    return replace(cause, type=INFO, is_rejection=is_rejection)
+
+
+def _may_have_written(request: RequestOutcome) -> bool:
+    return request.type == INFO or (request.type == OK and not request.is_read)
 
 
 def complete_operation(
@@ -90,6 +95,7 @@ def complete_operation(
         has_expired,
         outcome.remedy,
         outcome.is_error_handled,
+        outcome.is_rejection,
     )
     return replace(
         op,

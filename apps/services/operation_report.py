@@ -26,6 +26,8 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
         remedy: For `INCOMPARABLE`, how to change the request.
         is_error_handled: For a false assertion, whether the code knowingly continued after each
             request that was not served. The assertion may then be meant to hold all the same.
+        is_rejection: Whether the outcome is unknown only because the plan does not say that a 4xx
+            status means "no effect".
     """
 
     checks: int = 0
@@ -35,6 +37,7 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
     session_expired: bool = False
     remedy: str = ""
     is_error_handled: bool = False
+    is_rejection: bool = False
 
 
 def get_operation_report(completion: Op) -> OperationReport:

@@ -51,6 +51,7 @@ from weaklink.harness.clients.request_rendering import (
 )
 from weaklink.harness.clients.requests import BODY_KEYS, CONDITION_KEYS, ClientRequest, HttpRequest
 from weaklink.harness.clients.response import (
+    INCOMPLETE_STATUSES,
     DeclaredOutcome,
     ServiceResponse,
     check_paths,
@@ -71,12 +72,6 @@ RequestT = TypeVar("RequestT", bound=HttpRequest)
 REDIRECT_STATUSES = (301, 302, 307, 308)
 NO_CONTENT = 204
 MAX_REDIRECTS = 3
-# Every 2xx status confirms a request (RFC 9110, section 15.3), except for these.
-_INCOMPLETE_STATUSES = {
-    202: "the request was accepted, but may not have been processed",  # Section 15.3.3
-    206: "the response has only a part of the content",  # Section 15.3.7
-    207: "the body has a separate status for each part",  # RFC 4918, section 11.1
-}
 
 
 def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dict[str, Any]:
@@ -321,7 +316,7 @@ class HttpTemplateClient:
         Returns and raises as `classify_response` does.
         """
         status = parsed.status
-        is_success = (raw.is_success and status not in _INCOMPLETE_STATUSES) or (
+        is_success = (raw.is_success and status not in INCOMPLETE_STATUSES) or (
             status in self._factory.ok_on and not template.get
         )
         is_redirected = not is_success and self._redirect_target(raw)
@@ -379,7 +374,7 @@ def _make_status_error(response: httpx.Response) -> IndeterminateError:
             f"redirected to {response.headers.get('location', 'no location')}; request that "
             "path, or classify the redirect with `ok_on`, `fail_on`, `ok_if` or `fail_if`",
         )
-    if meaning := _INCOMPLETE_STATUSES.get(status):
+    if meaning := INCOMPLETE_STATUSES.get(status):
         return IndeterminateError(error_code, f"{meaning}; if it is final, add `ok_on: {status}`")
     return IndeterminateError(error_code, truncate_middle(response.text, 200))
 

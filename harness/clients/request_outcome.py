@@ -1,8 +1,9 @@
 """Classify the response to a request that was sent to a service.
 
 This module implements the table under "Outcomes of operations"
-in apps/docs/reference/operations.md. Only the protocol and the plan decide an outcome. A guess from
-a name gives `SUSPECTED_ERROR`, which makes the run unknown.
+in apps/docs/reference/operations.md. Only the protocol and the plan decide an outcome, so no error
+status alone shows that a write had no effect. A guess from a name gives `SUSPECTED_ERROR`, which
+makes the run unknown.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from weaklink.harness.clients.envelope import find_error_condition
 from weaklink.harness.clients.http_session import find_redirect_path
 from weaklink.harness.clients.outcome import DeclaredFailureError, IndeterminateError
 from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
-from weaklink.harness.clients.requests import HttpRequest
+from weaklink.harness.clients.requests import HttpRequest, ResponseCondition
 from weaklink.harness.clients.response import (
+    INCOMPLETE_STATUSES,
     NOT_FOUND_CODE,
     DeclaredOutcome,
     ServiceResponse,
@@ -42,6 +44,33 @@ _NOT_SENT_ERRORS = (
 _LOGIN_LIKE_PATH = re.compile(r"(?<![a-z])(log|sign)[-_]?in(?![a-z])|/sessions?/new", re.IGNORECASE)
 
 
+class HttpDeclarations(Struct, frozen=True):
+    """What a workload declares about the responses to all its HTTP requests.
+
+    Unlike a request's own keys, these say only whether a request took effect. An error's status
+    still decides whether a healthy server may give it.
+
+    Attributes:
+        unknown_if: Conditions under which the outcome is unknown.
+        fail_if: Conditions under which the request had no effect.
+        ok_on: Further statuses that confirm a request. A redirect confirms only a write.
+    """
+
+    unknown_if: tuple[ResponseCondition, ...] = ()
+    fail_if: tuple[ResponseCondition, ...] = ()
+    ok_on: tuple[int, ...] = ()
+
+
+UNDECLARED = HttpDeclarations()
+# For requests that only prepare others, such as a login. No history has their outcomes, and the
+# later requests show whether they worked.
+PREPARATION = HttpDeclarations(
+    unknown_if=(ResponseCondition(status=(408,)),),
+    fail_if=(ResponseCondition(status=("4xx",)),),
+    ok_on=(*INCOMPLETE_STATUSES, 303),
+)
+
+
 class RequestOutcome(Struct, frozen=True):
     """How a request ended, or the operation that consists of such requests.
 
@@ -55,6 +84,9 @@ class RequestOutcome(Struct, frozen=True):
         is_read: Whether the request has a safe HTTP method, such as GET.
         status: The HTTP status, or 0.
         condition: A value of `fail_if` that matches the response, in YAML. Empty without one.
+        is_rejection: With INFO, whether a 4xx status is the only reason. A healthy system gives
+            such answers, but only the plan can say that they mean "no effect".
+        is_unconfirmed: With INFO, whether the status, such as 202, may also stand for a success.
     """
 
     type: str = OK
@@ -66,6 +98,8 @@ class RequestOutcome(Struct, frozen=True):
     is_read: bool = False
     status: int = 0
     condition: str = ""
+    is_rejection: bool = False
+    is_unconfirmed: bool = False
 
     @property
     def is_outage(self) -> bool:
@@ -129,6 +163,7 @@ def classify_http_response(
     parsed: ServiceResponse,
     template: HttpRequest,
     login_paths: Collection[str],
+    declarations: HttpDeclarations,
 ) -> RequestOutcome:
     """Return the outcome of an HTTP request that got a response.
 
@@ -137,6 +172,7 @@ def classify_http_response(
         parsed: The same response, as conditions see it.
         template: What the plan declares about the responses to this request.
         login_paths: The paths to which the client sent its login.
+        declarations: What it declares about the responses to all requests.
     """
     status = raw.status_code
     is_read = raw.request.method in SAFE_METHODS
@@ -144,7 +180,7 @@ def classify_http_response(
         detail = f"a fault responded with status {status}"
         outcome = RequestOutcome(FAIL, "unavailable", detail, is_served=False)
     else:
-        outcome = apply_declarations(template, parsed, _classify_status(raw, parsed))
+        outcome = apply_declarations(template, parsed, _classify_default(raw, parsed, declarations))
         if redirect := _classify_login_redirect(raw, login_paths):
             outcome = replace(outcome, needs_login=True) if outcome.is_declared else redirect
         elif outcome.type == OK and not outcome.is_declared:
@@ -163,25 +199,50 @@ def is_served_status(status: int) -> bool:
     return status < 500 and status not in _UNSERVED_CLIENT_ERRORS
 
 
+def _classify_default(
+    raw: httpx.Response, parsed: ServiceResponse, declarations: HttpDeclarations
+) -> RequestOutcome:
+    """Return the outcome of a response that matches none of its request's own keys."""
+    outcome = _classify_status(raw, parsed)
+    if parsed.matches_any(declarations.unknown_if):
+        if raw.is_error:
+            return outcome
+        return RequestOutcome(INFO, "unconfirmed", parsed.excerpt(), is_declared=True)
+    if parsed.matches_any(declarations.fail_if):
+        if raw.is_error:
+            return replace(outcome, type=FAIL, is_rejection=False)
+        return RequestOutcome(FAIL, "refused", parsed.excerpt())
+    is_redirected_read = raw.is_redirect and raw.request.method in SAFE_METHODS
+    if raw.status_code in declarations.ok_on and not is_redirected_read:
+        return RequestOutcome()
+    return outcome
+
+
 def _classify_status(raw: httpx.Response, parsed: ServiceResponse) -> RequestOutcome:
-    """Return the outcome that an HTTP status implies if the plan declares no other."""
+    """Return the outcome that the specification of HTTP gives a status."""
     status = raw.status_code
-    if raw.is_success or (
-        status == httpx.codes.SEE_OTHER and raw.request.method not in SAFE_METHODS
-    ):
+    if raw.is_success and status not in INCOMPLETE_STATUSES:
         return RequestOutcome()
 
+    is_read = raw.request.method in SAFE_METHODS  # It changes nothing: RFC 9110, section 9.2.1.
+    is_rejected = raw.is_client_error and status != httpx.codes.REQUEST_TIMEOUT
+    # The page that a 303 names may report a success or an error: RFC 9110, section 15.4.4.
+    is_answered_elsewhere = status == httpx.codes.SEE_OTHER and not is_read
     if target := find_redirect_path(raw):
         detail = f"redirected to {target}"
+    elif status in INCOMPLETE_STATUSES:
+        detail = INCOMPLETE_STATUSES[status]
     else:
         detail = " ".join(parsed.excerpt().split()) or "no body"
     return RequestOutcome(
-        FAIL if raw.is_client_error and status != httpx.codes.REQUEST_TIMEOUT else INFO,
+        FAIL if is_rejected and is_read else INFO,
         f"status-{status}",
         detail,
         is_served=is_served_status(status),
         needs_login=status in (httpx.codes.UNAUTHORIZED, httpx.codes.FORBIDDEN),
         condition=f"{{status: {status}}}",
+        is_rejection=is_rejected and not is_read,
+        is_unconfirmed=raw.is_success or is_answered_elsewhere,
     )
 
 

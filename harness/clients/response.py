@@ -24,6 +24,12 @@ from weaklink.harness.clients.request_rendering import (
 from weaklink.harness.clients.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
 
 NOT_FOUND_CODE = "absent"  # The error code of a custom operation that found nothing to act on.
+# Every 2xx status confirms a request (RFC 9110, section 15.3), except for these.
+INCOMPLETE_STATUSES = {
+    202: "the request was accepted, but may not have been processed",  # Section 15.3.3
+    206: "the response has only a part of the content",  # Section 15.3.7
+    207: "the body has a separate status for each part",  # RFC 4918, section 11.1
+}
 _HEADER_REFERENCE = re.compile(r'(?<![\w.])headers\."?([\w-]+)')
 _COOKIE_REFERENCE = re.compile(r'(?<![\w.])cookies\.(?:"([^"]+)"|([\w-]+))')
 

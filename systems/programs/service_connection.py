@@ -25,6 +25,7 @@ from weaklink.harness.clients.outcome import (
 from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient, had_no_effect
 from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS
 from weaklink.harness.clients.request_outcome import (
+    HttpDeclarations,
     RequestOutcome,
     apply_declarations,
     classify_http_response,
@@ -87,13 +88,13 @@ class ServiceConnection:
         self._redis: RedisTemplateClient | None = None
 
     async def send(
-        self, placeholders: Mapping[str, Any], session: HttpSession
+        self, placeholders: Mapping[str, Any], session: HttpSession, declarations: HttpDeclarations
     ) -> ClassifiedResponse:
         """Send the request once. Every error becomes an outcome."""
         try:
             match self.request.kind:
                 case RequestKind.HTTP:
-                    return await self._send_http(placeholders, session)
+                    return await self._send_http(placeholders, session, declarations)
                 case RequestKind.SQL:
                     return await self._send_sql(placeholders)
                 case RequestKind.REDIS:
@@ -104,7 +105,7 @@ class ServiceConnection:
             return RequestOutcome(INFO, code, detail, is_served=False), None
 
     async def _send_http(
-        self, placeholders: Mapping[str, Any], session: HttpSession
+        self, placeholders: Mapping[str, Any], session: HttpSession, declarations: HttpDeclarations
     ) -> ClassifiedResponse:
         self._http = self._http or NodeHttpConnection(self.target.node)
         arguments = render_request(self.request, placeholders)
@@ -112,7 +113,9 @@ class ServiceConnection:
             raw, response = await session.send(self._http, self.request, arguments)
         except httpx.TransportError as error:
             return classify_transport_error(self._http.build_request(**arguments), error), None
-        outcome = classify_http_response(raw, response, self.request, session.login_paths)
+        outcome = classify_http_response(
+            raw, response, self.request, session.login_paths, declarations
+        )
         session.is_rejected |= outcome.needs_login
         return outcome, response
 

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.clients.http_session import HttpSession
+from weaklink.harness.clients.request_outcome import PREPARATION
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 from weaklink.harness.clients.response import NOT_FOUND_CODE
 from weaklink.harness.clients.services import RequestTarget
@@ -27,7 +28,7 @@ async def send_setup_request(
         request = replace(request, on_no_rows=request.on_no_rows or "ok")
     connection = ServiceConnection(request, target)
     try:
-        outcome, _ = await connection.send(placeholders, HttpSession())
+        outcome, _ = await connection.send(placeholders, HttpSession(), PREPARATION)
     finally:
         await connection.close()
     if outcome.type != OK and outcome.code != NOT_FOUND_CODE:

@@ -16,7 +16,7 @@ system:
       restart: always
 workload:
   operations:
-    order: {post: /orders, json: {id: "{unique}"}}
+    order: {post: /orders, json: {id: "{unique}"}, ok_on: 202}
 properties:
   - name: every accepted order is shipped
     eventually:

@@ -13,7 +13,7 @@ system:
       restart: always
 workload:
   operations:
-    add: {post: /cart/items, json: {id: "{unique}"}}
+    add: {post: /cart/items, json: {id: "{unique}"}, fail_on: 409}
 properties:
   - name: every added item is in the cart
     eventually:

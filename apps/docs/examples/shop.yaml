@@ -23,7 +23,7 @@ system:
       depends_on: [tables, queue]
 workload:
   operations:
-    order: {post: /orders, json: {id: "{unique}", item: "{1..5}"}}
+    order: {post: /orders, json: {id: "{unique}", item: "{1..5}"}, fail_on: 409}
 properties:
   - name: no order is charged twice
     always: {sql: "select order_id from charges group by order_id having count(*) > 1", expect: empty}

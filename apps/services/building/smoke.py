@@ -14,7 +14,7 @@ from weaklink.apps.services.building.workload_builder import (
 from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
-from weaklink.harness.history.op import FAIL
+from weaklink.harness.history.op import FAIL, INFO
 from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.results.run_result import EVIDENCE_CHECK
@@ -102,6 +102,6 @@ def _apply_declaration(step: SmokeStep, operation: DeclaredOperation) -> SmokeSt
     if step.outcome == "skipped" and step.dependencies:
         needed = " and ".join(f"`{other}`" for other in step.dependencies)
         step = replace(step, detail=f"it needs the values of {needed}")
-    if step.outcome in (FAIL, "skipped") and operation.min_ok_ops == 0:
+    if step.outcome in (FAIL, INFO, "skipped") and operation.min_ok_ops == 0:
         step = replace(step, is_ok=True)
     return step

@@ -28,6 +28,7 @@ from weaklink.apps.services.properties.python_declarations import (
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.services.workload.assembly import ApplicationWorkload, select_client_service
 from weaklink.apps.services.workload.generator import build_sampled_workload
+from weaklink.apps.services.workload_options import CustomWorkloadOptions
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, convert_options
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.build.plan_builder import CheckablePlan
@@ -37,7 +38,7 @@ from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.system import System, is_import_path
-from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.schema import Plan
 
 if TYPE_CHECKING:
@@ -86,7 +87,7 @@ class ApplicationWorkloadBuilder(WorkloadBuilder):
 
     def _build_python_workload(self) -> Workload | None:
         """Construct the workload of the plan's `User` class, if its operations are known."""
-        convert_options(WorkloadOptions, self._plan.workload.options)
+        convert_options(CustomWorkloadOptions, self._plan.workload.options)
         templates = {operation.name: operation for operation in self.python.operations}
         if not templates:
             return None

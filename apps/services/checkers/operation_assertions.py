@@ -136,8 +136,14 @@ class OperationAssertionChecker:
         if findings:
             message = "; ".join(finding.message for finding in findings)
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
+        warnings = []
         if false_assertions and self._is_python:
-            data["warning"] = _describe_excused_assertions(false_assertions)
+            warnings.append(_describe_excused_assertions(false_assertions))
+        rejections = [call.last_op for call in calls if _is_undeclared_rejection(call.last_op)]
+        if rejections and not self._is_scenario:
+            warnings.append(_describe_rejections(rejections))
+        if warnings:
+            data["warning"] = "; ".join(warnings)
         gaps = () if self._is_scenario else tuple(self._find_gaps(calls))
         return CheckResult(Verdict.VALID, None, data, gaps=gaps)
 
@@ -171,7 +177,8 @@ class OperationAssertionChecker:
             return AppFindingCode.OPERATION_EXCEPTION_UNEXPLAINED
         if _has_unserved_request(op) or report.session_expired:
             return AppFindingCode.OPERATION_NOT_SERVED
-        if op.type == INFO or op.code in (SUSPECTED_ERROR, ERROR_REPLY):
+        is_unclassified = op.type == INFO and not report.is_rejection
+        if is_unclassified or op.code in (SUSPECTED_ERROR, ERROR_REPLY):
             return AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED
         operation = self._operations.get(op.f, DeclaredOperation())
         if op.code in ("busy", "constraint-violated"):
@@ -281,10 +288,10 @@ def find_unclassified_dependency(
 ) -> Finding | None:
     """Return a question to report instead of a property's violation that may depend on a guess.
 
-    A suspected error is indeterminate. Weaklink's comparisons allow for both outcomes, but the
-    user's own `assert` may not.
+    A response that may be a success, such as a suspected error or a 202, is indeterminate.
+    Weaklink's comparisons allow for both outcomes, but the user's own `assert` may not.
     """
-    name = next((op.f for op in history.ops if op.code == SUSPECTED_ERROR), None)
+    name = next((op.f for op in history.ops if _may_be_success(op)), None)
     if name is None or violation is not AppFindingCode.PROPERTY_FUNCTION_FAILED:
         return None
     return AppFindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
@@ -292,6 +299,18 @@ def find_unclassified_dependency(
         remedy="Classify them, as the check `operation-assertions` describes.",
         operation=name,
     )
+
+
+def _may_be_success(op: Op) -> bool:
+    if op.code == SUSPECTED_ERROR:
+        return True
+    return (
+        op.type == INFO and op.served is True and str(op.code).startswith(("status-2", "status-3"))
+    )
+
+
+def _is_undeclared_rejection(op: Op) -> bool:
+    return op.type == INFO and op.served is True and get_operation_report(op).is_rejection
 
 
 def _find_startup_errors(calls: Sequence[Call]) -> set[int]:
@@ -355,6 +374,15 @@ def _describe_excused_assertions(calls: Sequence[Call]) -> str:
     return (
         f"excused {pluralize(len(calls), 'false assertion')} after requests that were not served. "
         f"If those of `{calls[0].invoke.f}` must hold even then, give it `strict=True`"
+    )
+
+
+def _describe_rejections(rejections: Sequence[Op]) -> str:
+    statuses = sorted({get_operation_report(op).status for op in rejections})
+    return (
+        f"{pluralize(len(rejections), 'write')} with status {' or '.join(map(str, statuses))} may "
+        "or may not have taken effect. To check that they did not, add "
+        f"`fail_if: {{status: {statuses}}}` to the plan's `workload`"
     )
 
 

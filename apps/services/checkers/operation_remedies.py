@@ -68,7 +68,13 @@ def _suggest_python(code: BaseFindingCode, op: Op) -> str:
             "If it shows that the system is wrong, use `assert`."
         )
     where = f"after that request in `{op.f}`"
-    if report.status < 400:  # The client has followed any redirect.
+    if op.code == f"status-{report.status}" and report.status < 400:
+        return (
+            f"If status {report.status} is always a success, add `ok_on: {report.status}` "
+            f"to the plan's `workload`. Otherwise examine the response {where}, and call "
+            "`self.accept_response(response)` or `raise weaklink.Rejected()`."
+        )
+    if report.status < 400:
         return (
             "If this response is a success, add "
             f"`if response.is_success: self.accept_response(response)` {where}. If a "

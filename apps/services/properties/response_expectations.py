@@ -154,13 +154,14 @@ def _find_answer(
     """Return the result to compare, or None if the request was rejected or is indeterminate."""
     if outcome.code == NOT_FOUND_CODE:
         return _ABSENT
-    if outcome.type == INFO or (outcome.type == FAIL and outcome.is_declared):
+    is_rejected = outcome.type == FAIL or outcome.is_rejection
+    if outcome.type != OK and (outcome.is_declared or not is_rejected):
         return None
     if response is None:
         # In a transaction, a statement without a row may be a guard for the later ones.
         is_one_statement = isinstance(request.sql, str) or len(request.sql) == 1
         return _ABSENT if outcome.code == NO_ROWS and is_one_statement else None
-    if outcome.type == FAIL and request.kind is RequestKind.HTTP:
+    if is_rejected and request.kind is RequestKind.HTTP:
         return _ABSENT if response.status in (404, 410) else None
     answer = _select_answer(request, response, path)
     has_no_value = answer.path_missing or response.status >= 300

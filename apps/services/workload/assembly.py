@@ -14,7 +14,9 @@ from weaklink.apps.services.workload.operations import OperationClients, route_o
 from weaklink.apps.services.workload.poller import PropertyPoller, RunClock
 from weaklink.apps.services.workload.queries import QueryExecutor
 from weaklink.apps.services.workload.scripts import ScriptedClient
+from weaklink.apps.services.workload_options import parse_declarations
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
+from weaklink.harness.clients.request_outcome import UNDECLARED
 from weaklink.harness.clients.requests import RequestKind
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.interfaces.external_system import (
@@ -64,8 +66,10 @@ class ApplicationWorkload:
     ) -> None:
         requests, login_template, headers = route_operations(system, options)
         login = LoginStep(system, login_template)
+        has_custom_operations = requests or (code and code.operations)
+        declarations = parse_declarations(options) if has_custom_operations else UNDECLARED
         self.clients: ClientProvider = (
-            OperationClients(system, requests, login) if requests else system
+            OperationClients(system, requests, login, declarations) if requests else system
         )
         self._queries = QueryExecutor(system, login, headers)
         self._python: PythonRuntime | None = None
@@ -77,7 +81,9 @@ class ApplicationWorkload:
                 or list(requests)
                 or list(system.supports)
             )
-            self._python = runtime.PythonRuntime(system, code, self._queries, frozenset(names))
+            self._python = runtime.PythonRuntime(
+                system, code, self._queries, frozenset(names), declarations
+            )
             if code.operations:
                 self.clients = self._python
 

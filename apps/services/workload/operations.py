@@ -37,6 +37,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError, collect_errors, raise_errors
 from weaklink.harness.clients.http_session import HttpSession
 from weaklink.harness.clients.outcome import DefiniteFailureError
+from weaklink.harness.clients.request_outcome import UNDECLARED, HttpDeclarations
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
@@ -112,7 +113,9 @@ class OperationClients:
         system: MultiServiceSystem,
         requests: Mapping[str, Sequence[OperationOptions]],
         login: LoginStep,
+        declarations: HttpDeclarations,
     ) -> None:
+        self._declarations = declarations
         self._system = system
         self._requests = requests
         self._login = login
@@ -145,6 +148,7 @@ class OperationClients:
             self._login.make_session_keeper(addresses, node_index),
             login_wait_s=settings.timeout / SECOND / 2,  # Leave time for the operation itself.
             owners=self._login,
+            declarations=self._declarations,
         )
 
     def create_scripted_client(self, addresses: NodeAddresses, variation: int) -> ServiceClient:
@@ -153,6 +157,7 @@ class OperationClients:
             self._requests,
             make_sender(self._system, addresses, timeout_s=SCRIPT_TIMEOUT_S),
             self._login.make_session_keeper(addresses, script_rng=ScriptedRandom(variation, 0)),
+            declarations=self._declarations,
         )
 
 
@@ -165,6 +170,7 @@ class ServiceClient:
         sessions: Provides the session.
         login_wait_s: How long an operation waits for the login before it fails, in seconds.
         owners: Provides the session for an operation that refers to a generated user's record.
+        declarations: What the workload declares about all HTTP responses.
     """
 
     def __init__(
@@ -174,7 +180,9 @@ class ServiceClient:
         sessions: SessionKeeper,
         login_wait_s: float | None = None,
         owners: LoginStep | None = None,
+        declarations: HttpDeclarations = UNDECLARED,
     ) -> None:
+        self._declarations = declarations
         self._owners = owners
         self._requests = requests
         self._sender = sender
@@ -204,7 +212,9 @@ class ServiceClient:
                 session = await self._get_session(op)
             except DefiniteFailureError as error:
                 return fail(op, list(error.args), served=False)
-            completion = await self._sender.perform(op, requests, session, check=check_response)
+            completion = await self._sender.perform(
+                op, requests, session, self._declarations, check=check_response
+            )
         owner = self._owners.find_owner(session) if self._owners else None
         if owner is None or completion.type != OK:
             return completion

@@ -43,7 +43,7 @@ from weaklink.harness.clients.outcome import (
     IndeterminateError,
 )
 from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
-from weaklink.harness.clients.request_outcome import RequestOutcome
+from weaklink.harness.clients.request_outcome import PREPARATION, HttpDeclarations, RequestOutcome
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.clients.services import MultiServiceSystem, RequestTarget
@@ -122,6 +122,7 @@ class _RetryingConnection(ServiceConnection):
         self,
         placeholders: Mapping[str, Any],
         session: HttpSession,
+        declarations: HttpDeclarations,
         period: Nanos,
         attempt_s: float | None,
     ) -> tuple[ClassifiedResponse, list[RequestOutcome]]:
@@ -133,7 +134,7 @@ class _RetryingConnection(ServiceConnection):
         deadline = time.monotonic() + period / SECOND
         retried = list[RequestOutcome]()
         while True:
-            outcome, response = await self.send(placeholders, session)
+            outcome, response = await self.send(placeholders, session, declarations)
             if not should_retry(outcome, deadline - time.monotonic()):
                 return (outcome, response), retried
             retried.append(outcome)
@@ -166,6 +167,7 @@ class RequestSender:
         op: Op,
         requests: Sequence[ServiceRequest],
         session: HttpSession,
+        declarations: HttpDeclarations,
         *,
         captures_secrets: bool = False,
         check: ResponseCheck | None = None,
@@ -189,7 +191,9 @@ class RequestSender:
             request = connection.request
             is_last = connection is connections[-1]
             placeholders = {**self._placeholders, **session.placeholders, **fields}
-            (outcome, response), retried = await self._send(connection, placeholders, session)
+            (outcome, response), retried = await self._send(
+                connection, placeholders, session, declarations
+            )
             # Keep the errors of retried attempts, but do not let them decide the outcome's type.
             outcomes += [replace(attempt, type=OK) for attempt in retried]
 
@@ -227,14 +231,18 @@ class RequestSender:
         return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
 
     async def _send(
-        self, connection: _RetryingConnection, placeholders: Mapping[str, Any], session: HttpSession
+        self,
+        connection: _RetryingConnection,
+        placeholders: Mapping[str, Any],
+        session: HttpSession,
+        declarations: HttpDeclarations,
     ) -> tuple[ClassifiedResponse, list[RequestOutcome]]:
         request = connection.request
         if isinstance(request, OperationOptions) and request.retry_for:
             return await connection.send_with_retries(
-                placeholders, session, request.retry_for, self._attempt_timeout_s
+                placeholders, session, declarations, request.retry_for, self._attempt_timeout_s
             )
-        return await connection.send(placeholders, session), []
+        return await connection.send(placeholders, session, declarations), []
 
     def _get_connection(
         self, name: str, index: int, request: ServiceRequest
@@ -252,7 +260,7 @@ class RequestSender:
 
 def _may_continue(outcome: RequestOutcome) -> bool:
     """Return whether the next request is sent. A guess must not leave an operation half done."""
-    return outcome.type == OK or outcome.code == SUSPECTED_ERROR
+    return outcome.type == OK or outcome.is_unconfirmed or outcome.code == SUSPECTED_ERROR
 
 
 def _fail_capture(
@@ -265,7 +273,7 @@ def _fail_capture(
     """Return the outcome of a request that succeeded, but lacks a value to capture."""
     if response.status in request.not_found_on:
         return RequestOutcome(FAIL, NOT_FOUND_CODE, is_declared=True)
-    if outcome.code == SUSPECTED_ERROR:
+    if outcome.type != OK:  # It may not have succeeded at all.
         return outcome
 
     if is_last:
@@ -304,7 +312,7 @@ async def capture_values(
     """Send requests that prepare others, close `sender`, and return `values` with the captures."""
     try:
         completion = await sender.perform(
-            invoke("prepare", values), requests, session, captures_secrets=are_secret
+            invoke("prepare", values), requests, session, PREPARATION, captures_secrets=are_secret
         )
     finally:
         await sender.close()

@@ -13,6 +13,7 @@ import msgspec
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.gaps import GapCode
+from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.migration.prerelease import (
     PRERELEASE_SYSTEM_DEFAULTS,
     migrate_from_prerelease,
@@ -34,6 +35,11 @@ _WORKLOAD_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     "register": {"delete_ratio": 0.0, "cold_ratio": 0.0, "cas_ratio": 0.0},
     "set": {"read_ratio": 0.1, "stale_reads": True},
 }
+_HTTP_OUTCOMES: Mapping[str, Any] = {
+    "fail_if": {"status": "4xx"},
+    "unknown_if": {"status": 408},
+    "ok_on": [202, 207, 303],
+}
 # The checks that had a rule in format 1 which no option restores.
 _CHANGED_CHECKS = frozenset({"limits", "lock", "queue"})
 
@@ -44,7 +50,7 @@ def migrate_from_format_1(tree: PlanNode, run_dir: Path) -> None:
 
     if workload := tree.child("workload"):
         name = get_name(workload, "name")
-        add_defaults(tree, "workload", _WORKLOAD_DEFAULTS.get(name, {}))
+        add_defaults(tree, "workload", _get_workload_defaults(name))
         if name == "lock" and _may_have_integer_tokens(run_dir):
             add_defaults(tree, "workload", {"fencing": True})
 
@@ -82,7 +88,7 @@ def omit_former_defaults(saved: ComponentSpec, current: ComponentSpec) -> Compon
     >>> omit_former_defaults(saved, ComponentSpec("set")).options
     {'keys': 2}
     """
-    defaults = {**_WORKLOAD_DEFAULTS, **PRERELEASE_SYSTEM_DEFAULTS}.get(saved.name, {})
+    defaults = PRERELEASE_SYSTEM_DEFAULTS.get(saved.name) or _get_workload_defaults(saved.name)
     options = {
         key: value
         for key, value in saved.options.items()
@@ -96,6 +102,14 @@ def add_former_outcomes(system_options: Mapping[str, Any]) -> Any:
     tree = build_tree(system_options)
     _declare_former_outcomes(tree)
     return tree.to_builtins()
+
+
+def _get_workload_defaults(name: str) -> Mapping[str, Any]:
+    if name == "operations":
+        return {**_HTTP_OUTCOMES, "ok_on": [202, 206, 207, 303]}
+    if is_import_path(name) and short_name(name)[0].isupper():  # A `User` class.
+        return {**_HTTP_OUTCOMES, "ok_on": [202, 206, 207, 302, 303]}
+    return _WORKLOAD_DEFAULTS.get(name, {})
 
 
 def _may_have_integer_tokens(run_dir: Path) -> bool:
@@ -130,11 +144,7 @@ def _declare_former_outcomes(node: PlanNode) -> None:
             scripts = [{"contains": "user_script"}, {"contains": "user_function"}]
             declarations = {"fail_if": {"path": "code"}, "unknown_if": scripts}
         elif child.child("http"):
-            declarations = {
-                "fail_if": {"status": "4xx"},
-                "unknown_if": {"status": 408},
-                "ok_on": [202, 207, 303],
-            }
+            declarations = dict(_HTTP_OUTCOMES)
         if requests := child.child("http") or child.child("text"):
             declarations |= _convert_former_mismatches(requests)
         for name, value in declarations.items():

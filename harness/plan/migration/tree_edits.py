@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from weaklink.harness.interfaces.gaps import GapCode
-from weaklink.harness.plan.yaml_source import PlanNode
+from weaklink.harness.plan.yaml_source import PlanNode, build_tree
 
 
 def get_name(component: PlanNode, key: str) -> str:
@@ -47,7 +47,7 @@ def add_defaults(tree: PlanNode, section: str, defaults: Mapping[str, Any]) -> N
     for key, value in defaults.items():
         node = expand_name(tree, section)
         if isinstance(node.value, dict):
-            node.value.setdefault(key, PlanNode(value, node.location))
+            node.value.setdefault(key, build_tree(value))
 
 
 def accept_gap(tree: PlanNode, code: GapCode) -> None:

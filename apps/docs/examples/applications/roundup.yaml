@@ -22,6 +22,6 @@ nodes: 1
 concurrency: 2
 rate: 4
 time_limit: 12s
-workload: roundup_test:Reporter
+workload: {name: "roundup_test:Reporter", ok_on: 302}
 nemesis:
   - {fault: kill, interval: 2s}

@@ -42,7 +42,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import trace_step
-from weaklink.harness.clients.request_outcome import RequestOutcome
+from weaklink.harness.clients.request_outcome import UNDECLARED, HttpDeclarations, RequestOutcome
 from weaklink.harness.history.op import OK, Op, fail
 from weaklink.harness.interfaces.external_system import ClientSettings
 
@@ -63,6 +63,7 @@ class UserClientFactory:
         population: What the instances of the user's class share.
         operations: The operations, by name.
         running: The operations in progress, by the index of their invocation.
+        declarations: What the workload declares about the responses to its operations.
     """
 
     def __init__(
@@ -71,7 +72,9 @@ class UserClientFactory:
         operations: Sequence[PythonOperation],
         seed: int,
         timeout: Nanos,
+        declarations: HttpDeclarations = UNDECLARED,
     ) -> None:
+        self.declarations = declarations
         self.population = UserPopulation(user_class, seed)
         self.operations = {operation.name: operation for operation in operations}
         self.running: dict[int, Activity] = {}
@@ -195,6 +198,7 @@ class UserClient:
             timeout_s,
             is_operation=True,
             retry_for_s=operation.retry_for / SECOND,
+            declarations=factory.declarations,
         )
         inputs = {
             name: OperationRecord(deepcopy(extract_input(op.value, name)), OK)

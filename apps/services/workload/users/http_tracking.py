@@ -15,7 +15,9 @@ from weaklink.apps.services.workload.users.assertions import HOOKS
 from weaklink.harness.base.json_path import list_members, parse_body
 from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
 from weaklink.harness.clients.request_outcome import (
+    PREPARATION,
     SAFE_METHODS,
+    HttpDeclarations,
     RequestOutcome,
     classify_http_response,
     classify_transport_error,
@@ -25,9 +27,11 @@ from weaklink.harness.clients.requests import HttpRequest, ResponseCondition
 from weaklink.harness.clients.response import ServiceResponse
 from weaklink.harness.history.op import FAIL, OK
 
-# The redirects that are not errors. After 301, a client repeats a write as a GET.
+# For `on_start` and properties. A login form often redirects with 302.
+OUTSIDE_OPERATIONS = replace(PREPARATION, ok_on=(*PREPARATION.ok_on, 302))
+# The client follows the redirects of a read, and the next response decides.
 _READ = HttpRequest(get="/", ok_on=(301, 302, 303, 304, 307, 308))
-_WRITE = HttpRequest(post="/", ok_on=(302,))
+_WRITE = HttpRequest(post="/")
 _METHOD_PRESERVING_REDIRECTS = (307, 308)
 
 
@@ -58,7 +62,10 @@ class HttpExchange:
         is_resent: Whether `retry_for` sent the request again, unknown to the user's code.
     """
 
-    def __init__(self, request: httpx.Request, login_paths: Collection[str] = ()) -> None:
+    def __init__(
+        self, request: httpx.Request, login_paths: Collection[str], declarations: HttpDeclarations
+    ) -> None:
+        self._declarations = declarations
         self.request = request
         self._login_paths = login_paths
         self._thread = threading.current_thread()
@@ -109,7 +116,9 @@ class HttpExchange:
         template = _WRITE if self.is_write else _READ
         if self.is_accepted:
             template = replace(template, ok_if=(ResponseCondition(status=(parsed.status,)),))
-        return classify_http_response(self.response, parsed, template, self._login_paths)
+        return classify_http_response(
+            self.response, parsed, template, self._login_paths, self._declarations
+        )
 
     def find_problem(self) -> RequestOutcome | None:
         """Return the outcome of this request, unless it succeeded or only leads to another URL."""

@@ -75,9 +75,9 @@ def classify_operation(
     has_success = any(sent.type == OK for sent in outcomes)
     has_only_read = has_success and all(sent.is_read for sent in outcomes)
     if is_read_only:
-        outcome = replace(outcome, type=FAIL)
+        outcome = replace(outcome, type=FAIL, is_rejection=False)
     elif uses_other_clients or (has_only_read and not outcome.is_served):
-        outcome = replace(outcome, type=INFO)
+        outcome = replace(outcome, type=INFO, is_rejection=False)
     if error is None or (outcome.code == SUSPECTED_ERROR and outcome.needs_login):
         return outcome
 

@@ -17,6 +17,7 @@ from weaklink.apps.services.workload.users.api import User
 from weaklink.apps.services.workload.users.client import ScriptedUser, UserClientFactory
 from weaklink.apps.services.workload.users.property_run import PropertyEvaluator, PropertyTarget
 from weaklink.apps.services.workload.users.session import ServiceUrls
+from weaklink.harness.clients.request_outcome import HttpDeclarations
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import (
@@ -51,6 +52,7 @@ class PythonRuntime:
         code: The user's code.
         queries: Sends the SQL statements and Redis commands of the properties.
         operation_names: The operations of the workload, which need not be in Python.
+        declarations: What the workload declares about the responses to its operations.
     """
 
     def __init__(
@@ -59,13 +61,16 @@ class PythonRuntime:
         code: UserCode,
         queries: QueryExecutor,
         operation_names: frozenset[str],
+        declarations: HttpDeclarations,
     ) -> None:
         self._system = system
         self._functions = code.functions
         self._queries = queries
         self._operation_names = operation_names
         timeout = system.client_settings.timeout
-        self._users = UserClientFactory(code.user_class, code.operations, code.seed, timeout)
+        self._users = UserClientFactory(
+            code.user_class, code.operations, code.seed, timeout, declarations
+        )
         self.client_settings = self._users.client_settings
         self._evaluators: dict[tuple[str, int], PropertyEvaluator] = {}
         self._client_addresses: NodeAddresses = {}

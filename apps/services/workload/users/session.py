@@ -32,6 +32,7 @@ from weaklink.apps.services.workload.users.assertions import (
     convert_pytest_failure,
 )
 from weaklink.apps.services.workload.users.http_tracking import (
+    OUTSIDE_OPERATIONS,
     HttpExchange,
     RequestLog,
     WatchedResponse,
@@ -43,7 +44,11 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
 from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.clients.http_session import AnyOriginPolicy
-from weaklink.harness.clients.request_outcome import SAFE_METHODS, is_served_status
+from weaklink.harness.clients.request_outcome import (
+    SAFE_METHODS,
+    HttpDeclarations,
+    is_served_status,
+)
 from weaklink.harness.history.node_state import NodeId
 
 # HTTP requests time out at the deadline. The thread has this much longer to return.
@@ -109,6 +114,7 @@ class Activity:
         timeout_s: The time limit, in seconds.
         is_operation: Whether the call may record fields.
         retry_for_s: For how much of `timeout_s` requests are retried. The rest limits each attempt.
+        declarations: What the responses to its requests mean.
 
     Attributes:
         status_checks: How many assertions held that only test the status of the call's own write.
@@ -121,7 +127,9 @@ class Activity:
         *,
         is_operation: bool = False,
         retry_for_s: float = 0,
+        declarations: HttpDeclarations = OUTSIDE_OPERATIONS,
     ) -> None:
+        self._declarations = declarations
         self.retry_for_s = retry_for_s
         self.retry_deadline = time.monotonic() + retry_for_s
         self.timeout_s = timeout_s
@@ -146,7 +154,8 @@ class Activity:
         """Add a request that is about to be sent, unless the call is abandoned."""
         with self._lock:
             self.require_active()
-            self.requests.exchanges.append(exchange := HttpExchange(request, login_paths))
+            exchange = HttpExchange(request, login_paths, self._declarations)
+            self.requests.exchanges.append(exchange)
         return exchange
 
     def count_assertion(self, trace: AssertionTrace) -> None:

@@ -67,5 +67,5 @@ def test_smoke_run_skips_an_operation_whose_dependency_failed(
     operations = {"pay": {"post": "/{order.id}"}, "order": {**ORDER, "json": {"id": "{unique}"}}}
     assert run(tmp_path, {"operations": operations}, "--smoke") == 2
     output = capsys.readouterr().out
-    assert "operation order: fail (no effect): status-401" in output
+    assert "operation order: info (outcome unknown): status-401" in output
     assert "operation pay: skipped: it needs the values of `order`" in output

@@ -33,14 +33,20 @@ def stored(run):
 EXACTLY_ONCE = PROPERTY + "run.assert_exactly_once('read.id', run.http.get('/items').json())"
 
 
-def run(directory: Path, mode: str, workload: str | dict[str, Any], **keys: Any) -> RunResult:
+def run(
+    directory: Path,
+    mode: str,
+    workload: str | dict[str, Any],
+    declared: dict[str, Any] | None = None,
+    **keys: Any,
+) -> RunResult:
     plan = {"system": {"command": [*SERVER, mode]}, "nodes": 1, "driver": "sim", "seed": 1, **keys}
     plan |= {"concurrency": 2, "time_limit": "2s"}
     if isinstance(workload, str):
         (directory / "clerk.py").write_text(workload)
-        plan["workload"] = "clerk:Clerk"
+        plan["workload"] = {"name": "clerk:Clerk", **(declared or {})}
     else:
-        plan["workload"] = {"operations": workload}
+        plan["workload"] = {"operations": workload, **(declared or {})}
         plan["properties"] = [{"name": "stored", "eventually": STORED}]
     (directory / "plan.yaml").write_text(yaml.safe_dump(plan))
     built = build.load_built_plan(directory / "plan.yaml")
@@ -78,6 +84,34 @@ def test_suggested_line_answers_the_question(
     assert list_problems(run(tmp_path, mode, {"read": WRITE | yaml.safe_load(line)})) == problems
     line = find_suggested_line(run(tmp_path, mode, WRITER + EXACTLY_ONCE), statement)
     assert list_problems(run(tmp_path, mode, f"{WRITER}        {line}{EXACTLY_ONCE}")) == problems
+
+
+WORKLOADS = pytest.mark.parametrize(
+    "workload", [{"read": WRITE}, WRITER + EXACTLY_ONCE], ids=["yaml", "python"]
+)
+
+
+@WORKLOADS
+@pytest.mark.usefixtures("skip_reports")
+def test_write_that_is_stored_despite_a_409_is_accused_only_if_declared(
+    tmp_path: Path, workload: Any
+) -> None:
+    result = run(tmp_path, "409", workload)
+    assert list_problems(result) == {}
+    line = re.findall("`(.*?)`", result.results["operation-assertions"].data["warning"])[0]
+    declared = yaml.safe_load(line)
+    assert list_problems(run(tmp_path, "409", workload, declared)) == {"stored": "invalid"}
+    assert list_problems(run(tmp_path, "drop+409", workload, declared)) == {}
+
+
+@WORKLOADS
+@pytest.mark.usefixtures("skip_reports")
+def test_write_that_is_dropped_after_a_202_is_lost_only_if_declared(
+    tmp_path: Path, workload: Any
+) -> None:
+    line = find_suggested_line(run(tmp_path, "drop+202", workload), "ok_on")
+    result = run(tmp_path, "drop+202", workload, yaml.safe_load(line))
+    assert list_problems(result) == {"stored": "invalid"}
 
 
 def test_write_named_read_may_take_effect_without_a_response(tmp_path: Path) -> None:
@@ -118,9 +152,10 @@ def test_assertion_about_a_result_needs_no_property(
     )
 
 
-def test_guess_does_not_make_a_property_fail(tmp_path: Path) -> None:
+@pytest.mark.parametrize("mode", ["warn", "202"])
+def test_guess_does_not_make_a_property_fail(tmp_path: Path, mode: str) -> None:
     check = "assert len(run.acknowledged('read')) == len(run.http.get('/items').json())"
-    result = run(tmp_path, "warn", WRITER + PROPERTY + check)
+    result = run(tmp_path, mode, WRITER + PROPERTY + check)
     assert list_problems(result) == {"operation-assertions": "unknown", "stored": "unknown"}
 
 

@@ -57,7 +57,7 @@ def deploy_http(scenario: Scenario, directory: Path) -> Deployment:
         "command": [sys.executable, str(server), "{client}", str(directory / "scenario.json")],
         "environment": {"PYTHONPATH": str(server.parents[4])},
     }
-    operation: dict[str, Any] = {"post": "/", "json": {"item": "{unique}"}}
+    operation: dict[str, Any] = {"post": "/", "json": {"item": "{unique}"}, "fail_on": 409}
     if scenario.has_server_ids:
         operation["capture"] = {"id": "order.id"}
     else:

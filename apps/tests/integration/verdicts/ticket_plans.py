@@ -178,7 +178,7 @@ def run_scenario(scenario: Scenario, parent: Path, **keys: Any) -> tuple[RunResu
     if check.place in _PYTHON_HEADERS:
         code = Template(_USER + _PYTHON_HEADERS[check.place] + check.text).substitute(names)
         (directory / f"{directory.name}.py").write_text(code)
-        plan["workload"] = f"{directory.name}:Buyer"
+        plan["workload"] = {"name": f"{directory.name}:Buyer", "ok_on": 303}
     else:
         plan |= _build_yaml_workload(scenario)
     (directory / "plan.yaml").write_text(Template(json.dumps(plan)).substitute(names))

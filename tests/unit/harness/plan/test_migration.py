@@ -137,6 +137,19 @@ def test_clients_declare_their_former_outcomes(requests: str, added: Any, tmp_pa
     assert is_covered_by(saved, [current])
 
 
+@pytest.mark.parametrize(
+    ("workload", "confirms_302"), [("{name: operations, operations: {}}", False), ("a:User", True)]
+)
+def test_custom_operations_declare_their_former_outcomes(
+    workload: str, confirms_302: bool, tmp_path: Path
+) -> None:
+    saved = read_old_plan(tmp_path, f"workload: {workload}")
+    options = saved.workload.options
+    assert options["fail_if"] == {"status": "4xx"} and {202, 303} <= set(options["ok_on"])
+    assert (302 in options["ok_on"]) == confirms_302
+    assert is_covered_by(saved, [read_plan(write_plan(tmp_path, f"workload: {workload}", ""))])
+
+
 def read_prerelease_plan(directory: Path, keys: dict[str, Any]) -> Plan:
     """Read a plan from a run that the prerelease saved."""
     (directory / "results.json").write_text('{"format_version": 1}')

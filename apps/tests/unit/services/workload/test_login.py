@@ -157,7 +157,9 @@ CAPTURE = {"capture": {"id": "id"}}
 @pytest.mark.parametrize(
     ("requests", "script", "outcome"),
     [
-        ([POST, POST], [respond(409)], "fail"),
+        ([POST, POST], [respond(409)], "info"),
+        ([POST | {"fail_on": 409}, POST], [respond(409)], "fail"),
+        ([POST, POST], [respond(202), respond()], "info"),
         ([POST, POST], [respond(500)], "info"),
         ([POST, POST], [LOST], "info"),
         ([POST, POST], [respond(), respond(409)], "info"),
@@ -170,7 +172,7 @@ CAPTURE = {"capture": {"id": "id"}}
         ([GET, POST], [respond(500)], "fail"),
         ([GET, POST], [LOST], "fail"),
         ([GET | CAPTURE, POST], [respond()], "fail"),
-        ([GET, POST], [respond(), respond(409)], "fail"),
+        ([GET, POST], [respond(), respond(409)], "info"),
         ([GET, POST], [respond(), REFUSED], "fail"),
         ([GET, POST], [respond(), LOST], "info"),
     ],
@@ -207,8 +209,8 @@ TO_LOGIN = {"path": "headers.location", "contains": "login"}
 @pytest.mark.parametrize(
     ("keys", "response", "outcome"),
     [
-        ({}, respond(401), "fail"),
-        ({}, respond(403), "fail"),
+        ({}, respond(401), "info"),
+        ({}, respond(403), "info"),
         ({}, respond(303, to="/login"), "info"),
         ({}, respond(303, to="login"), "info"),
         ({"ok_on": 302}, respond(302, to="https://example.com/login/?next=/"), "info"),
@@ -230,7 +232,13 @@ def test_page_that_a_login_reads_is_recognized_by_its_name(
     server: Server, page: str, outcome: str
 ) -> None:
     server.script.extend([respond(), respond(key="k"), respond(303, to=page)])
-    assert perform(ORDER, login=[{"get": page}, LOGIN])[0].type == outcome
+    assert perform(ORDER | {"ok_on": 303}, login=[{"get": page}, LOGIN])[0].type == outcome
+
+
+@pytest.mark.parametrize("response", [respond(202), respond(303, to="/home")])
+def test_login_needs_no_declaration(server: Server, response: httpx.Response) -> None:
+    server.script.extend([response, respond(key="k"), respond()])
+    assert perform(ORDER, login=[{"post": "/register"}, LOGIN])[0].type == "ok"
 
 
 def test_registration_may_redirect_to_the_login(server: Server) -> None:

@@ -13,6 +13,7 @@ from uuid import UUID
 
 import pytest
 import yaml
+from msgspec import UNSET
 
 from tests.support.builders.programs import option_errors
 from weaklink.apps.services.op_templates import parse_custom_operations
@@ -23,6 +24,7 @@ from weaklink.apps.services.workload.operations import ServiceClient
 from weaklink.apps.services.workload.queries import send_query
 from weaklink.apps.services.workload.sampler import OperationSampler
 from weaklink.apps.services.workload.service_request import RequestSender
+from weaklink.apps.services.workload_options import parse_declarations
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import convert_options, raise_errors
@@ -69,12 +71,15 @@ def with_server(responses: Responses, action: Callable[[RequestTarget], Awaitabl
     return asyncio.run(main())
 
 
-def run_op(operation: Mapping[str, Any], responses: Responses = b"", name: str = "order") -> Op:
+def run_op(operation: Any, responses: Responses = b"", name: str = "order", **declared: Any) -> Op:
     templates = parse_custom_operations({"operations": {name: operation}})
 
     async def action(target: RequestTarget) -> Op:
         client = ServiceClient(
-            {name: templates[name].requests}, RequestSender(lambda _: target, {}), SessionKeeper()
+            {name: templates[name].requests},
+            RequestSender(lambda _: target, {}),
+            SessionKeeper(),
+            declarations=parse_declarations(declared),
         )
         try:
             return await client.invoke(invoke(*OperationSampler(templates, Random(0)).sample()))
@@ -99,13 +104,12 @@ NOT_OK = {"path": "ok", "equals": False}
 @pytest.mark.parametrize(
     ("keys", "response", "outcome"),
     [
-        ({}, http(202), "ok"),
+        ({"ok_on": 202}, http(202), "ok"),
         ({}, http(204), "ok"),
-        ({}, http(409), "fail"),
-        ({}, http(429), "fail"),
-        ({}, http(303, Location="/orders/1"), "ok"),
+        ({"fail_on": 409}, http(409), "fail"),
+        ({"ok_on": 303}, http(303, Location="/orders/1"), "ok"),
         ({"fail_if": LOGIN}, http(303, Location="/login?next=/"), "fail"),
-        ({"fail_if": LOGIN}, http(303, Location="/orders/1"), "ok"),
+        ({"fail_if": LOGIN}, http(303, Location="/orders/1"), "info"),
         ({}, http(302, Location="/orders/1"), "info"),
         ({"ok_on": 302, "fail_if": LOGIN}, http(302, Location="/orders/1"), "ok"),
         ({"ok_on": 302, "fail_if": LOGIN}, http(302, Location="/login"), "fail"),
@@ -125,6 +129,57 @@ NOT_OK = {"path": "ok", "equals": False}
 def test_http_response_is_classified(keys: Any, response: bytes, outcome: str) -> None:
     op = run_op({"post": "/", "json": {"id": "{unique}"}, **keys}, response)
     assert (op.type, op.value) == (outcome, {"id": 1})
+
+
+def test_status_alone_only_confirms_a_write() -> None:
+    statuses = (*range(200, 209), *range(300, 309), *range(400, 432), 451, 499, *range(500, 505))
+    outcomes = {status: run_op({"post": "/"}, http(status)).type for status in statuses}
+    confirmed = (200, 201, 203, 204, 205, 208)
+    assert outcomes == {status: "ok" if status in confirmed else "info" for status in statuses}
+
+
+ALL_4XX = {"fail_if": {"status": "4xx"}}
+
+
+@pytest.mark.parametrize(
+    ("declared", "operation", "response", "expected"),
+    [
+        ({}, {"get": "/"}, http(409), ("fail", True)),
+        ({}, {"get": "/"}, http(206), ("info", True)),
+        (ALL_4XX, {"post": "/"}, http(409), ("fail", True)),
+        (ALL_4XX, {"post": "/"}, http(429), ("fail", False)),
+        (ALL_4XX, {"post": "/"}, http(500), ("info", False)),
+        (ALL_4XX, {"post": "/", "ok_on": 409}, http(409), ("ok", UNSET)),
+        (ALL_4XX, {"post": "/", "unknown_if": {"status": 409}}, http(409), ("info", False)),
+        (ALL_4XX | {"unknown_if": {"status": 409}}, {"post": "/"}, http(409), ("info", True)),
+        (ALL_4XX, [{"post": "/a"}, {"post": "/b"}], {"/a": http(201)}, ("info", True)),
+        ({"fail_if": NOT_OK}, {"post": "/"}, http(200, {"ok": False}), ("fail", True)),
+        ({"unknown_if": {"status": 202}}, {"post": "/"}, http(202), ("info", True)),
+        ({"ok_on": 202}, {"post": "/"}, http(202), ("ok", UNSET)),
+        ({"ok_on": 202}, {"post": "/", "fail_on": 202}, http(202), ("fail", True)),
+        ({"ok_on": 303}, {"post": "/"}, http(303, Location="/1"), ("ok", UNSET)),
+        ({"ok_on": 303}, {"post": "/"}, http(303, Location="/login"), ("info", True)),
+        ({"ok_on": 303}, {"get": "/"}, http(303, Location="/1"), ("info", True)),
+    ],
+)
+def test_workload_declares_what_the_request_does_not(
+    declared: dict[str, Any], operation: Any, response: Responses, expected: tuple[str, object]
+) -> None:
+    op = run_op(operation, response, **declared)
+    assert (op.type, op.served) == expected
+
+
+@pytest.mark.parametrize(
+    ("operation", "is_rejection"),
+    [
+        ({"post": "/b"}, True),
+        ([{"get": "/a"}, {"post": "/b"}], True),
+        ([{"post": "/a"}, {"post": "/b"}], False),
+    ],
+)
+def test_half_done_operation_is_no_rejection(operation: Any, is_rejection: bool) -> None:
+    op = run_op(operation, {"/a": http(200), "/b": http(409)})
+    assert (op.type, get_operation_report(op).is_rejection) == ("info", is_rejection)
 
 
 @pytest.mark.parametrize("value", ["007", "1e5", "true", "68312e65", "5", 2**70 + 1, 1.5, 0, False])
@@ -458,8 +513,9 @@ def test_decimal_alternatives_and_doubled_braces_are_expanded() -> None:
 @pytest.mark.parametrize(
     ("operation", "response", "expected"),
     [
-        ({"post": "/"}, http(409), ("fail", "status-409", True)),
-        ({"post": "/"}, http(429), ("fail", "status-429", False)),
+        ({"post": "/"}, http(409), ("info", "status-409", True)),
+        ({"post": "/"}, http(429), ("info", "status-429", False)),
+        ({"post": "/"}, http(202), ("info", "status-202", True)),
         ({"post": "/"}, http(500), ("info", "status-500", False)),
         ({"post": "/"}, http(200, {"id": 7, "ok": False}), ("info", "suspected-error", True)),
         ({"post": "/"}, http(303, location="/sign-in?to=1"), ("info", "suspected-error", True)),

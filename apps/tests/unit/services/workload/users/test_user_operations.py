@@ -108,7 +108,9 @@ def summarize(op: Op) -> str:
     ("body", "script", "expected"),
     [
         (POST, [201], "ok"),
-        (POST, [409], "fail status-409"),
+        (POST, [409], "info status-409"),
+        (POST, [202], "info status-202"),
+        (f"{GET}; {GET}", [202, 200], "ok"),
         (POST, [408], "info status-408"),
         (POST, [500], "info status-500"),
         (POST, [REFUSED], "fail unavailable"),
@@ -116,7 +118,7 @@ def summarize(op: Op) -> str:
         (POST, [httpx.ReadTimeout("")], "info timeout"),
         (POST, [ENVELOPE], "info suspected-error"),
         (GET, [RESET], "info connection-lost"),
-        (f"{POST}.raise_for_status()", [400], "fail status-400"),
+        (f"{POST}.raise_for_status()", [400], "info status-400"),
         (f"{POST}; raise weaklink.Rejected('sold out')", [200], "fail refused"),
         ("raise ConnectionRefusedError", [], "info connection-lost"),
         # Injected responses.
@@ -126,7 +128,7 @@ def summarize(op: Op) -> str:
         (f"{POST}; self.http.post('/pay')", [201, INJECTED], "info unavailable"),
         (f"{POST}; {POST}", [INJECTED, 201], "ok unavailable"),
         # Several requests.
-        (f"{GET}; {POST}", [200, 422], "fail status-422"),
+        (f"{GET}; {POST}", [200, 422], "info status-422"),
         (f"{GET}; self.http.get('/upload')", [200, INJECTED], "info unavailable"),
         (f"{POST}; {GET}", [201, 404], "info status-404"),
         (f"{GET}; {POST}", [404, 201], "ok status-404"),
@@ -141,7 +143,7 @@ def summarize(op: Op) -> str:
         (f"self.accept_response({POST})", [409], "ok"),
         (f"self.url(); {POST}", [409], "info status-409"),
         (f"self.http.base_url; {POST}", [409], "info status-409"),
-        ("self.http.base_url = 'http://api/v1'; " + POST, [409], "fail status-409"),
+        ("self.http.base_url = 'http://api/v1'; " + POST, [409], "info status-409"),
         # The request of another thread is not a retry.
         (f"{POST}; {IN_THREAD}; assert False", [INJECTED, 201], "info assertion-failed"),
         # Exceptions that no response explains.
@@ -155,10 +157,11 @@ def summarize(op: Op) -> str:
         (f"self.url(); {POST}; raise RuntimeError", [200], "info unexplained-exception"),
         (f"{POST}; {POST}; raise RuntimeError", [500, 200], "info unexplained-exception"),
         # Redirects.
-        (POST, [redirect(303, "/orders/1"), 200], "ok"),
-        (POST, [redirect(303, "/orders/1"), 404], "info status-404"),
+        (POST, [redirect(302, "/orders/1"), 200], "info status-302"),
+        (POST, [redirect(303, "/orders/1"), 200], "info status-303"),
+        (f"self.accept_response({POST})", [redirect(303, "/orders/1"), 200], "ok"),
         (POST, [redirect(307, "/orders/"), 201], "ok"),
-        (POST, [redirect(307, "/orders/"), 400], "fail status-400"),
+        (POST, [redirect(307, "/orders/"), 400], "info status-400"),
         (POST, [redirect(301, "/orders/"), 200], "info status-301"),
         (POST, [redirect(302, "/accounts/login/?next=/"), 200], "info suspected-error"),
         (GET, [redirect(302, "/sign-in"), 200], "info suspected-error"),
@@ -169,7 +172,7 @@ def summarize(op: Op) -> str:
         ),
         # Assertions.
         (f"assert {POST}.status_code == 201", [200], "info assertion-failed"),
-        (f"assert {POST}.status_code == 201", [404], "fail assertion-failed"),
+        (f"assert {POST}.status_code == 201", [404], "info assertion-failed"),
         ("import unittest; unittest.TestCase().assertEqual(1, 2)", [], "info assertion-failed"),
         ("import pytest; pytest.fail('wrong')", [], "info assertion-failed"),
         ("import pytest\nwith pytest.raises(KeyError): pass", [], "info assertion-failed"),
@@ -341,7 +344,7 @@ def test_user_logs_in_again_after_its_session_has_expired(
     script = [503, first, 401, second, 201]
     completions = perform(POST, script, times=2, on_start="self.http.post('/login')")
 
-    assert list(map(summarize, completions)) == ["fail status-401", "ok"]
+    assert list(map(summarize, completions)) == ["info status-401", "ok"]
     assert [request.headers.get("cookie") for request in requests] == [
         None,
         None,
