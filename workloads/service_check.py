@@ -274,7 +274,7 @@ class ServiceCheck:
         start_deadline = runner.now + self._settings.start_timeout
         keys = keys[: self._settings.max_keys]
         turn = streak = relapses = late_failures = 0
-        streak_start = runner.now
+        streak_start = last_pass = runner.now
         failed_at: list[Nanos] = []
         while True:
             needs_streak = streak < rounds * 2**relapses and (
@@ -288,6 +288,7 @@ class ServiceCheck:
             if failure is None:
                 self._record_setback(failed_at)
                 failed_at = []
+                last_pass = runner.now
                 turn += 1
                 streak += 1
                 continue
@@ -301,9 +302,10 @@ class ServiceCheck:
             if streak and len(failed_at) == 1 and failure.symptom is not ServiceSymptom.REFUSED:
                 relapses += 1
                 streak = 0
-            if runner.now >= (
-                max(deadline, start_deadline) if self._awaits_start(failure) else deadline
-            ):
+            limit = max(deadline, start_deadline) if self._awaits_start(failure) else deadline
+            if failure.symptom is ServiceSymptom.REFUSED and self._report.declared_refusals:
+                limit = max(limit, last_pass + self._settings.timeout)  # They may come at any time.
+            if runner.now >= limit:
                 late_failures += 1
             if late_failures == FINAL_ATTEMPTS:
                 break

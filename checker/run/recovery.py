@@ -176,17 +176,28 @@ class RecoveryVerdict:
         successes = [other.end for other in peers if other.call.is_ok]
         if not successes and failure.symptom is not ServiceSymptom.NO_EFFECT:
             return f"no `{request.operation}` succeeded in the whole run", _SMOKE_REMEDY
-        first_fault = min((fault.onset for fault in self._faults), default=math.inf)
-        if (
-            failure.is_intermittent
-            and request.outcome.is_failure
-            and any(
-                other.code == request.code and successes[0] < other.end < first_fault
-                for other in peers
+        if failure.is_intermittent and (codes := self._list_errors_before_faults()):
+            refusals = sorted({*codes, *self._report.declared_refusals, request.code})
+            return (
+                "requests also fail without a fault",
+                f"If a healthy node may give these errors, set `refusals: [{', '.join(refusals)}]` "
+                "in the plan.",
             )
-        ):
-            return "this error also occurs without a fault", _suggest_refusal(request)
         return None
+
+    def _list_errors_before_faults(self) -> set[str]:
+        """Return the errors that a node gave before any fault, for an operation it had served."""
+        first_fault = min((fault.onset for fault in self._faults), default=math.inf)
+        served = set()
+        codes = set()
+        for request in self._ledger.requests:
+            route = (request.operation, request.route)
+            if request.call.is_ok:
+                served.add(route)
+            elif route in served and request.end < first_fault:
+                if request.outcome.is_failure or request.code in self._report.declared_refusals:
+                    codes.add(request.code)
+        return codes
 
     def _make_violation(
         self, failure: ServiceFailure, request: LedgerEntry | None, message: str

@@ -298,6 +298,33 @@ def test_system_that_always_sheds_load_does_not_fail(seed: int) -> None:
     assert judge(script, seed=seed, refusals="status-429") == "pass"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("declared", [0, 1, 3, 4])
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_gateway_with_several_random_errors_does_not_fail(
+    nodes: int, declared: int, seeds: Seeds
+) -> None:
+    codes = ["status-409", "status-429", "status-502", "status-504"]
+
+    def script(request: StoreRequest) -> Any:
+        return request.rng.random() < 0.2 and request.rng.choice(codes)
+
+    allowed = ["pass", "warning"]
+    if declared < len(codes):
+        allowed.append("unknown recovery-not-observed")
+    keys = {"nodes": nodes, "nemesis": [RESTART | {"targets": "n1"}], "refusals": codes[:declared]}
+    for seed in seeds(4):
+        assert judge(script, seed=seed, **keys) in allowed
+
+
+@pytest.mark.slow
+def test_declared_refusal_that_never_ends_fails() -> None:
+    def script(request: StoreRequest) -> Any:
+        return (request.is_after or request.rng.random() < 0.2) and "status-429"
+
+    assert judge(script, refusals="status-429") == "invalid service-stopped"
+
+
 @pytest.mark.parametrize("stall_at_s", [0.5, 7.2, 7.5])
 def test_one_stall_of_the_machine_fails_nothing(stall_at_s: float) -> None:
     def script(request: StoreRequest) -> Any:
