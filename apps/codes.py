@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from weaklink.checker.proof.findings import BaseFindingCode
 from weaklink.harness.base.package_codes import PackageCodes
-from weaklink.harness.interfaces.findings import BaseFindingCode
 
 
 class AppFindingCode(BaseFindingCode):

@@ -15,6 +15,7 @@ from weaklink.checker.base.budget import (
     default_budget,
     with_limit_hint,
 )
+from weaklink.checker.interface import Checker, CheckResult, apply_gaps
 from weaklink.checker.lookup import KEYED_VALUES_MODEL, MODEL_ALIASES, STALENESS_MODEL, coerce_model
 from weaklink.checker.selection import (
     CheckOptions,
@@ -27,7 +28,6 @@ from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.base.sizes import parse_size
 from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Checker, CheckResult, apply_gaps
 
 # For shorter histories, the baseline memory usage is measured lazily.
 SHORT_HISTORY_OPS = 50_000

@@ -56,6 +56,15 @@ from weaklink.checker.base.violation import (
     name_calls,
     result_for_invalid_keys,
 )
+from weaklink.checker.interface import (
+    Anomaly,
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+    Verdict,
+)
 from weaklink.checker.linearizability.dispatch.portfolio import (
     KeyDecision,
     KeyVerdict,
@@ -74,20 +83,11 @@ from weaklink.checker.linearizability.search.common import MemoryMeter, SearchPr
 from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import to_json_data, value_key, values_equal
-from weaklink.harness.interfaces.checker import (
-    Anomaly,
-    CheckBudget,
-    CheckResult,
-    CheckStages,
-    Detail,
-    StagedChecker,
-    Verdict,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 
 OperationSeq = Sequence[Operation]

@@ -8,6 +8,7 @@ from functools import partial
 from inspect import signature
 from typing import Any
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.linearizability.initial_state import (
     MODELS_WITH_INITIAL_VALUE,
     create_model_with_initial,
@@ -19,7 +20,6 @@ from weaklink.checker.models.kv import STRING_MODEL_NAMES
 from weaklink.checker.properties import OTHER_CHECKERS, WORKLOAD_CHECKERS
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.interfaces.checker import Checker
 
 # Checks ZooKeeper's guarantees, which are weaker than linearizability.
 ZOOKEEPER_MODEL = "zookeeper"

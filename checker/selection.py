@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.linearizability import initial_state
 from weaklink.checker.linearizability.checker import KeyProgressCallback, LinearizabilityChecker
 from weaklink.checker.lookup import (
@@ -31,7 +32,6 @@ from weaklink.harness.importers.column_mapping import GUESSED_UNIT_NOTE, ColumnM
 from weaklink.harness.importers.missing_fields import ONLY_COMPLETIONS_NOTE
 from weaklink.harness.importers.tabular.op_kinds import normalize_op_name
 from weaklink.harness.importers.unused_fields import require_optional_fields
-from weaklink.harness.interfaces.checker import Checker
 
 _FINAL_READ_FIELD = {"final?": "the mark of a final read"}
 # By model, the optional fields on which its verdict can depend, each with its meaning.

@@ -31,13 +31,13 @@ from tests.support.paths import (
     list_tracked_files,
 )
 from tests.support.text_matching import find_matches_on_own_text
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.kernels import KERNEL_MODULES
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.base.project_imports import RESERVED_MODULES
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import GapCode
 
 FILES = list_source_files()
 IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing", "signal", "time"}

@@ -20,8 +20,8 @@ from scripts.draw_gallery import (
 )
 from tests.support.paths import ROOT
 from tests.support.plot_layout import draw_and_check_layout
+from weaklink.checker.proof.findings import DEFAULT_REMEDIES, FindingCode
 from weaklink.checker.transactions.explanation import ANOMALY_RULES
-from weaklink.harness.interfaces.findings import DEFAULT_REMEDIES, FindingCode
 
 GALLERY = load_gallery()
 

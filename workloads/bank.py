@@ -15,6 +15,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.interface import Checker
 from weaklink.checker.properties.bank import BankChecker, parse_balances
 from weaklink.checker.properties.transfers import TransfersChecker
 from weaklink.harness import generator as gen
@@ -23,7 +24,6 @@ from weaklink.harness.base.options import MAX_COUNT, Count, Probability
 from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
 from weaklink.workloads.checkpoint import read_through_each_node

@@ -15,13 +15,13 @@ from random import Random
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.properties.counter import CounterBoundsChecker
 from weaklink.checker.properties.increments import IncrementsChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.workloads.checkpoint import read_through_each_node

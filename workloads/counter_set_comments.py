@@ -13,6 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.properties.counter import CounterBoundsChecker
 from weaklink.checker.properties.isolation_anomalies import CausalReverseChecker, CommentsChecker
 from weaklink.checker.properties.sets import SetFullChecker
@@ -22,7 +23,6 @@ from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import (
     Workload,

@@ -11,6 +11,7 @@ from itertools import count
 from random import Random
 from typing import Any
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
@@ -18,7 +19,6 @@ from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.service_check import (
     MAX_BACKLOG,
     ServiceSequence,

@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from weaklink.checker.bounded_staleness import BoundedStalenessChecker
+from weaklink.checker.interface import Checker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.kv import KvModel
 from weaklink.harness import generator as gen
@@ -28,7 +29,6 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool

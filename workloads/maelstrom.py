@@ -14,6 +14,7 @@ from typing import Any, Literal
 
 from msgspec import UNSET, Struct, ValidationError, convert
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.counter import UniqueIdsModel
 from weaklink.checker.models.register import CasRegisterModel
@@ -34,7 +35,6 @@ from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.clients.composite_ops import RecipeClient, RecipeCoroutine, RecipeStep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.harness.interfaces.stdio_node import Topology

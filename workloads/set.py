@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Checker
 from weaklink.checker.properties.fresh_reads import FreshReadsChecker
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness import generator as gen
@@ -21,7 +22,6 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, PositiveDuration, Probability
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.driver import REPLICAS_SETTLED
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys

@@ -18,6 +18,7 @@ from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.cluster.interception import InterceptingCluster
 from weaklink.apps.codes import AppErrorCode, AppGapCode
 from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
@@ -26,7 +27,6 @@ from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
 from weaklink.harness.drivers.live.processes.scratch_directory import remove_tree
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.gaps import Gap
 
 FLUSH_TIMEOUT_S = 60.0
 # The runs of a sweep mostly wait, and aim at no role.

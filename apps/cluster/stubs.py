@@ -11,6 +11,7 @@ from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority
 from weaklink.apps.services.stubs.calls import CA_FILE, RunCertificate, SupportsStubCalls
 from weaklink.apps.services.stubs.options import CA_FILE_PLACEHOLDER
 from weaklink.apps.services.stubs.server import StubServers
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
@@ -20,7 +21,6 @@ from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.nemesis.actions import ActionResult, ClockAction, DiskAction
 
 

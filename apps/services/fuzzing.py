@@ -14,13 +14,13 @@ from weaklink.apps.intercept.steps import DISK, StepEvent
 from weaklink.apps.services.building.workload_builder import ApplicationWorkloadBuilder
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
+from weaklink.checker.proof.gaps import Gap, mark_accepted
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import first_clause

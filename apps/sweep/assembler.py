@@ -12,8 +12,8 @@ from weaklink.apps.services.building.workload_builder import get_python_declarat
 from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
 from weaklink.apps.sweep.effects.checker import EffectChecker
 from weaklink.apps.sweep.scenario.session import add_session
+from weaklink.checker.interface import Checker
 from weaklink.harness.build.plan_builder import BuiltPlan
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.nemesis.catalog import STEP
 
 

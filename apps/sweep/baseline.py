@@ -24,6 +24,7 @@ from weaklink.apps.sweep.selection import CaseSelection
 from weaklink.apps.sweep.session_spec import RequestId, ScenarioRecording, SessionSpec, StartMode
 from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.checker import REGISTRY
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
@@ -32,7 +33,6 @@ from weaklink.harness.build import build
 from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import EVIDENCE_CHECK, RunResult
 from weaklink.harness.search.campaign import CampaignOptions

@@ -14,8 +14,8 @@ from weaklink.apps.sweep.observations import get_scenario_records
 from weaklink.apps.sweep.result import CaseResult
 from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, CaseRecord, find_case_record
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.steps import StepKind
 from weaklink.apps.sweep.session_spec import CommitSample, RequestObservation, ScenarioRecording
-from weaklink.harness.interfaces.gaps import Gap
+from weaklink.checker.proof.gaps import Gap
 from weaklink.nemesis.actions import CLIENTS
 
 # If fewer background commits are expected during a request, some execution will have none.

@@ -20,9 +20,9 @@ from weaklink.apps.sweep.scenario.stores.changes import MAX_RECORDED_COLUMNS
 from weaklink.apps.sweep.scenario.traces import get_step_key
 from weaklink.apps.sweep.session_spec import FILES_TABLE, RequestProfile, ServiceCoverage
 from weaklink.apps.sweep.sweep_cases import SweepStatus
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.formatting import join_truncated, pluralize
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.nemesis.actions import CLIENTS
 
 _MAX_LISTED = 3

@@ -14,8 +14,8 @@ from weaklink.apps.intercept.steps import Step, StepEvent, StepKind
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
+from weaklink.checker.proof.gaps import Gap, mark_accepted
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.nemesis.actions import CLIENTS
 
 _WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)

@@ -25,8 +25,8 @@ from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 from weaklink.apps.sweep.scenario_gaps import find_scenario_gaps
 from weaklink.apps.sweep.session_spec import EFFECTS_CHECK, ServiceCoverage, SweepFinding
 from weaklink.apps.sweep.sweep_cases import SweepCase
+from weaklink.checker.proof.gaps import Gap, mark_accepted
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.campaign import CampaignOptions

@@ -21,6 +21,7 @@ from weaklink.apps.sweep.session_spec import (
     SweepFinding,
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_ERROR,
@@ -30,7 +31,6 @@ from weaklink.harness.base.exit_codes import (
     combine_exit_codes,
 )
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.report.text import junit
 from weaklink.harness.results.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.results.run_result import RunResult

@@ -14,8 +14,8 @@ from weaklink.apps.sweep.databases import is_proxy
 from weaklink.apps.sweep.effects.checker import find_store_gaps
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.session_spec import RequestId, RequestObservation
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.results.run_result import RunResult
 
 _COMPARED_PROTOCOLS = ("postgres", "mysql", "mongodb")  # Redis is compared only on request.

@@ -31,8 +31,8 @@ from weaklink.apps.sweep.session_spec import (
     find_case_record,
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.results.run_result import RunResult
 
 REFERENCE_RUNS = 3

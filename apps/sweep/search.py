@@ -30,6 +30,7 @@ from weaklink.apps.sweep.reporter import SweepReporter
 from weaklink.apps.sweep.result import PAGE_FILE, STATE_FILE, CaseResult, SweepResult, report_case
 from weaklink.apps.sweep.scheduler import CaseScheduler, SweepTask
 from weaklink.apps.sweep.sweep_cases import SweepCase
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
@@ -42,7 +43,6 @@ from weaklink.harness.drivers.live.platforms.capability_probe import can_isolate
 from weaklink.harness.executors.process_pool import preload_modules
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention

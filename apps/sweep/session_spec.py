@@ -15,9 +15,9 @@ from msgspec import Struct
 
 from weaklink.apps.intercept.steps import Step, StepEvent, StepFault
 from weaklink.apps.sweep.effects.records import Difference, EffectReference, Effects, TableKey
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import WATCH, Op, observation
-from weaklink.harness.interfaces.gaps import Gap
 
 SCENARIO_F = "scenario"
 EFFECTS_CHECK = "effects"

@@ -15,9 +15,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Verdict
 from weaklink.checker.transactions.isolation_levels import LEVELS, implied_levels
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, Thresholds
 from weaklink.harness.run.run_plan import run_plan

@@ -25,8 +25,8 @@ from bench.papers.experiment import (
     join_numbers,
 )
 from bench.papers.message_counts import count_messages
+from weaklink.checker.interface import Verdict
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 
 SEEDS = range(1, 11)

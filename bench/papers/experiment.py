@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from bench.papers.conclusion import ClaimStatus, Conclusion, conclude
 from bench.papers.message_trace import MessageTrace, TracedSystem
+from weaklink.checker.interface import Verdict
 from weaklink.harness import api, generator as gen
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -29,7 +30,6 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, OK, Op
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.performance import RunPhase

@@ -16,7 +16,7 @@ from bench.papers.experiment import (
     format_verdicts,
     get_p50_ms,
 )
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 from weaklink.harness.interfaces.performance import RunPhase
 
 SEEDS = range(1, 11)

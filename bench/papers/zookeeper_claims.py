@@ -23,7 +23,7 @@ from bench.papers.experiment import (
     sum_metric,
 )
 from bench.papers.message_counts import MessagesPerOp, count_messages
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 
 SEEDS = range(1, 11)
 FEW_SEEDS = range(1, 6)

@@ -6,15 +6,9 @@ from shlex import quote
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckBudget, Checker, CheckResult, Verdict, iter_check_stages
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    Checker,
-    CheckResult,
-    Verdict,
-    iter_check_stages,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 
 
 def find_ambiguous_null(

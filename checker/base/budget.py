@@ -23,10 +23,10 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckBudget, CheckResult
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.base.sizes import format_size
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 T = TypeVar("T")
 

@@ -18,11 +18,11 @@ from weaklink.checker.base.budget import (
     format_limit_hint,
     run_within_limits,
 )
+from weaklink.checker.interface import CheckResult, CheckStages, Detail
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import stable_exception_name
 from weaklink.harness.history.formatting import join_with_conjunction
-from weaklink.harness.interfaces.checker import CheckResult, CheckStages, Detail
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 T = TypeVar("T")
 

@@ -9,9 +9,9 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, TypeVar
 
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from typing import Any
 
 from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.interface import DependencyEdge, QuotedLogEntry, name_operations
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import DependencyEdge, QuotedLogEntry, name_operations
 
 
 class ProofBuilder:

@@ -16,13 +16,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
-from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import WATCH, Op
-from weaklink.harness.history.values import to_json_data
-from weaklink.harness.interfaces.checker import (
+from weaklink.checker.interface import (
     Anomaly,
     CheckResult,
     ClientPeriod,
@@ -32,7 +26,13 @@ from weaklink.harness.interfaces.checker import (
     Verdict,
     name_operations,
 )
-from weaklink.harness.interfaces.findings import BaseFindingCode, Finding
+from weaklink.checker.proof.findings import BaseFindingCode, Finding
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import WATCH, Op
+from weaklink.harness.history.values import to_json_data
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     find_fault_and_epoch_intervals,

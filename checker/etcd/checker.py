@@ -22,6 +22,8 @@ from weaklink.checker.etcd.revision_gaps import RevisionGapFiller
 from weaklink.checker.etcd.revision_order import INFINITY, RevisionTimeline
 from weaklink.checker.etcd.violation import HEADLINES, EtcdDiscrepancy, serialize_discrepancy
 from weaklink.checker.etcd.watch import EtcdWatchChecker
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.history import History
@@ -32,8 +34,6 @@ from weaklink.harness.importers.etcd_report import (
     TxnRequest,
     report_from_history,
 )
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 BUDGET_CHECK_INTERVAL = 256  # Steps between two checks of the budget.
 

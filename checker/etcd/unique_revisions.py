@@ -16,11 +16,11 @@ from weaklink.checker.base.violation import (
     name_calls,
     result_with_counts,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import FindingCode
 
 READ_OP = "read"
 WRITE_OPS = ("write", "cas", "add")

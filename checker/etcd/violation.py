@@ -7,6 +7,7 @@ from json import dumps
 from msgspec import Struct
 
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.importers.etcd_report import (
@@ -26,7 +27,6 @@ from weaklink.harness.importers.etcd_report import (
     ValueOrHash,
     WatchRequest,
 )
-from weaklink.harness.interfaces.findings import FindingCode
 
 # The headline for a violation of each guarantee. The watch guarantees have etcd's own names.
 HEADLINES = {

@@ -20,6 +20,14 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.checker.base.op_queries import MalformedHistoryError, count_sorted
 from weaklink.checker.base.violation import result_for_invalid_keys
+from weaklink.checker.interface import (
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+    Verdict,
+)
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
 from weaklink.checker.linearizability.dispatch.scheduler import (
     KeyProgress,
@@ -34,6 +42,7 @@ from weaklink.checker.linearizability.explain.messages.undecided import (
     summarize_undecided_key,
 )
 from weaklink.checker.models.base import PRECONDITION_FAILED, Model, as_model, is_bundled
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures
@@ -41,15 +50,6 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 from weaklink.harness.history.values import to_json_data, value_key
 from weaklink.harness.importers.import_assumptions import detect_echoed_increments
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    CheckResult,
-    CheckStages,
-    Detail,
-    StagedChecker,
-    Verdict,
-)
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 # Takes the numbers of decided keys and of all keys.
 KeyProgressCallback = Callable[[int, int], None]

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import UNSET
 
+from weaklink.checker.interface import Anomaly, CheckBudget, Verdict
 from weaklink.checker.models import MODELS
 from weaklink.checker.models.base import (
     MODEL_MEMBERS,
@@ -22,7 +23,6 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 from weaklink.harness.history.values import freeze, value_key, values_equal
-from weaklink.harness.interfaces.checker import Anomaly, CheckBudget, Verdict
 
 # These models take the initial value as an argument. The others are filled by an operation.
 REGISTER_MODELS = (

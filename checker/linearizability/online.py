@@ -17,6 +17,7 @@ from collections.abc import Hashable
 from msgspec import Struct
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.interface import ViolationAlarm
 from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at
@@ -25,7 +26,6 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import ViolationAlarm
 
 MIN_COMPLETIONS_PER_CHECK = 8  # Per key.
 GROWTH_DIVISOR = 64  # A key is rechecked after growing by 1/GROWTH_DIVISOR.

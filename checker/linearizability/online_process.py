@@ -9,10 +9,10 @@ import sys
 import msgspec
 
 from weaklink.checker.base.subprocesses import spawn_module, take_over_stdout
+from weaklink.checker.interface import ViolationAlarm
 from weaklink.checker.linearizability.online import OnlineLinearizabilityChecker
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import ViolationAlarm
 
 PIPE_CHUNK_BYTES = 1 << 16
 

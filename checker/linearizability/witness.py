@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
 from weaklink.checker.linearizability.encode.operations import FOREVER, EncodedHistory, Operation
 from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE, EventScan
@@ -30,7 +31,6 @@ from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import to_json_data, value_key
-from weaklink.harness.interfaces.checker import CheckBudget
 
 MIN_STALL_CONFIGS = 200  # The search has stalled after this many configurations without progress.
 SLICES_PER_PREFIX_CHECK = 200

@@ -43,6 +43,7 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, sort_values
 from weaklink.checker.properties.queues import NO_ENQUEUES, explain_impossible_dequeue
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -50,7 +51,6 @@ from weaklink.harness.history.formatting import format_value, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, OK, Op
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 
 def is_empty_receive(completion: Op) -> bool:

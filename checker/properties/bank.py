@@ -19,6 +19,7 @@ from weaklink.checker.base.op_queries import (
     sort_by_completion,
 )
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, name_calls
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -29,7 +30,6 @@ from weaklink.checker.properties.per_key_base import (
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
-from weaklink.harness.interfaces.findings import FindingCode
 
 UNKNOWN_ACCOUNT = "unexpected-key"
 NULL_BALANCE = "nil-balance"

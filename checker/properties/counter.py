@@ -8,6 +8,7 @@ from itertools import accumulate
 
 from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -16,7 +17,6 @@ from weaklink.checker.properties.per_key_base import (
 )
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_SHOWN_ADDS = 5  # The last ones before a read that is too low.
 

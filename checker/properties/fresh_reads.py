@@ -19,13 +19,13 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, read_elements
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_value, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.findings import FindingCode
 
 REMEDY = "If the system's reads may lag behind its writes, set `stale_reads: true` in the workload."
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.counter import list_read_bounds
 from weaklink.checker.properties.per_key_base import (
@@ -20,7 +21,6 @@ from weaklink.checker.properties.sum_changes import (
     find_unexplained_change,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.findings import FindingCode
 
 REMEDY = (
     "If the system does not promise that its reads agree with each other, set "

@@ -28,7 +28,9 @@ from weaklink.checker.base.violation import (
     make_edge,
     total_suffix,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, DependencyEdge, name_operations
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import (
     MAX_LISTED_ERRORS,
     NO_READS,
@@ -42,13 +44,6 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    CheckResult,
-    DependencyEdge,
-    name_operations,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 
 
 def _name_calls(*calls: Call) -> list[str]:

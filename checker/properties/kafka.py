@@ -25,6 +25,7 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import (
     MAX_LISTED_ERRORS,
     IndependentChecker,
@@ -37,7 +38,6 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
-from weaklink.harness.interfaces.findings import FindingCode
 
 TXN_OPS = ("send", "poll", "txn")
 UNCHECKED_OPS = ("crash", "debug-topic-partitions", "commit_offsets", "list_committed_offsets")

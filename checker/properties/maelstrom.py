@@ -16,14 +16,14 @@ from weaklink.checker.base.violation import (
     name_calls,
     result_from_violations,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, parse_amount
 from weaklink.checker.properties.sets import SetFullChecker
 from weaklink.harness.analysis.ledger import list_workload_calls
 from weaklink.harness.history.formatting import format_value, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 
 MALFORMED = "malformed"  # The error code of a response that violates the protocol.
 

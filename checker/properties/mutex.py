@@ -17,11 +17,11 @@ from weaklink.checker.base.op_queries import (
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MIN_REJECTIONS_IF_STUCK = 20  # Rejected acquires needed to conclude that the lock is stuck.
 

@@ -17,6 +17,8 @@ from weaklink.checker.base.violation import (
     keys_suffix,
     result_from_violations,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
@@ -29,8 +31,6 @@ from weaklink.harness.history.values import (
     value_key,
     values_equal,
 )
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MAX_LISTED_ERRORS = 32  # Per type of error. All errors are still counted.
 

@@ -19,6 +19,8 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
+from weaklink.checker.interface import DependencyEdge
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.properties.per_key_base import (
     IndependentChecker,
     KeyResult,
@@ -28,8 +30,6 @@ from weaklink.checker.properties.per_key_base import (
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import DependencyEdge
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # Errors that mean that the queue was empty.
 NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by_key, is_list
+from weaklink.checker.interface import CheckBudget, CheckStages, StagedChecker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, UPDATE, Model
 from weaklink.checker.models.register import (
@@ -24,7 +25,6 @@ from weaklink.checker.models.register import (
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import freeze, values_equal
-from weaklink.harness.interfaces.checker import CheckBudget, CheckStages, StagedChecker
 
 _UPDATES = frozenset({"write", "put", "cas"})
 

@@ -27,6 +27,7 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import (
     IndependentChecker,
     KeyResult,
@@ -39,7 +40,6 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 from weaklink.harness.importers import edn
-from weaklink.harness.interfaces.findings import FindingCode
 
 LATENCY_QUANTILES = (0, 0.5, 0.95, 0.99, 1)
 MAX_STALE_EXAMPLES = 8  # Stale elements that are reported with their operations.

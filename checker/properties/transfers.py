@@ -12,6 +12,7 @@ from weaklink.checker.base.op_queries import (
     sort_by_completion,
 )
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.bank import read_balances_by_name
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.per_key_base import NO_READS, IndependentChecker, KeyResult
@@ -23,7 +24,6 @@ from weaklink.checker.properties.sum_changes import (
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name
-from weaklink.harness.interfaces.findings import FindingCode
 
 REMEDY = (
     "If the system may return old balances, or lose whole transfers, set `stale_reads: true` in "

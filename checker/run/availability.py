@@ -13,6 +13,9 @@ from msgspec.structs import replace
 from weaklink.checker.base.intervals import merge_intervals
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import Violation, result_from_violations
+from weaklink.checker.interface import CheckBudget, CheckResult
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.run.recovery import RecoveryProblem, RecoveryVerdict, explain_failed_baseline
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.analysis.outages import (
@@ -29,9 +32,6 @@ from weaklink.harness.analysis.outages import (
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.clients.served import Outcome
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME, RecoveryRule
 from weaklink.nemesis.recorded.intervals import (
     find_disturbed_periods,

@@ -12,10 +12,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, INFO, Op
-from weaklink.harness.interfaces.checker import (
+from weaklink.checker.interface import (
     CheckBudget,
     Checker,
     CheckStages,
@@ -24,6 +21,9 @@ from weaklink.harness.interfaces.checker import (
     iter_check_stages,
     worst_verdict,
 )
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, INFO, Op
 from weaklink.nemesis.catalog import RESTORE
 from weaklink.nemesis.recorded.intervals import nemesis_events
 

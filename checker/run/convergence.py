@@ -11,14 +11,14 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.analysis.replica_lag import is_delayed
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.state_machine import group_replicas
 from weaklink.nemesis.actions import REMOVE_NODE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes

@@ -11,6 +11,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.thresholds import describe_timeouts
 from weaklink.harness.analysis.fault_traffic import (
     FaultTraffic,
@@ -25,9 +28,6 @@ from weaklink.harness.clients.served import PLAIN_READ_OPS
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.nemesis.catalog import DataEffect, find_recorded_type
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, RecordedEpisode, find_episodes
 from weaklink.nemesis.recorded.intervals import (

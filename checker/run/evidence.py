@@ -11,14 +11,14 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.run.thresholds import suggest_lower_thresholds
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.history.formatting import pluralize, truncate_end
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.plan.schema import Thresholds
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 

@@ -10,6 +10,9 @@ from functools import partial
 from math import ceil
 from typing import Any, NamedTuple
 
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.analysis.outages import (
     Outage,
@@ -24,9 +27,6 @@ from weaklink.harness.analysis.phases import IMPRECISION_REASON, PhasedRequests,
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.interfaces.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.recorded.intervals import find_fault_attempts, find_fault_intervals

@@ -24,14 +24,14 @@ from weaklink.checker.base.violation import (
     name_calls,
     result_from_violations,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.run.convergence import LAG_REMEDY
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 
 
 class _AnomalousElement(Struct, frozen=True):

@@ -15,6 +15,8 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.interface import CheckBudget, Checker, CheckResult, LogExcerpt, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.analysis.antithesis_assertions import (
     ALWAYS_OR_UNREACHABLE,
     NEVER_REACHED,
@@ -30,14 +32,6 @@ from weaklink.harness.analysis.antithesis_assertions import (
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    Checker,
-    CheckResult,
-    LogExcerpt,
-    Verdict,
-)
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.nemesis.catalog import RESTORE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.intervals import (

@@ -14,6 +14,8 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.overload import LoadEvidence
 from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_ledger
 from weaklink.harness.analysis.outages import find_failure_series
@@ -23,8 +25,6 @@ from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import Outcome, is_local, may_block
 from weaklink.harness.history.formatting import format_value, join_with_conjunction
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,

@@ -11,6 +11,15 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.interface import (
+    CheckBudget,
+    Checker,
+    CheckStages,
+    StagedChecker,
+    Verdict,
+    iter_check_stages,
+)
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.analysis.ledger import get_ledger, list_workload_calls
 from weaklink.harness.clients.served import (
     PLAIN_READ_OPS,
@@ -21,15 +30,6 @@ from weaklink.harness.clients.served import (
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    Checker,
-    CheckStages,
-    StagedChecker,
-    Verdict,
-    iter_check_stages,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
 

@@ -17,6 +17,16 @@ from weaklink.checker.base.violation import (
     result_from_violations,
     with_remaining_count,
 )
+from weaklink.checker.interface import (
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+    Verdict,
+    worst_verdict,
+)
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.transactions.allowed_anomalies import (
     TooManyReadsError,
     detach_reads,
@@ -75,16 +85,6 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    CheckResult,
-    CheckStages,
-    Detail,
-    StagedChecker,
-    Verdict,
-    worst_verdict,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.service_check import RunStage
 
 DEFAULT_LEVEL = STRICT_SERIALIZABLE.name

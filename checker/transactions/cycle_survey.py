@@ -21,6 +21,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import islice, pairwise
 
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.transactions import isolation_levels
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.explanation import AnomalyExplainer
@@ -29,7 +30,6 @@ from weaklink.checker.transactions.micro_ops import INITIAL_WRITER, Column, Tran
 from weaklink.checker.transactions.proof_statements import ProofWriter
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_TRANSACTIONS = 100_000  # Later ones are not searched.
 MAX_SUCCESSORS = 8  # of one version. Without a limit, the graph could have quadratic size.

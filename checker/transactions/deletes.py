@@ -28,6 +28,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.violation import Violation
+from weaklink.checker.interface import CheckBudget, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions.cycle_proof import CycleProof
 from weaklink.checker.transactions.explanation import AnomalyExplainer
@@ -62,7 +63,6 @@ from weaklink.checker.transactions.reads_from import (
 )
 from weaklink.checker.transactions.solver import LevelResult
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
-from weaklink.harness.interfaces.checker import CheckBudget, Verdict
 
 MAX_RETRACTIONS = 10  # After this many cycles that depend on assumptions, none is made any more.
 MAX_CASES = 200  # Resolutions to try, in order to confirm one cycle.

@@ -13,7 +13,9 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
+from weaklink.checker.interface import DependencyEdge, ProofStatement
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
     MONOTONIC_ATOMIC_VIEW,
@@ -30,8 +32,6 @@ from weaklink.checker.transactions.proof_statements import (
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import DependencyEdge, ProofStatement
-from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_STEPS_IN_MESSAGE = 6  # The proof has all steps of a longer cycle.
 

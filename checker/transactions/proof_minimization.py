@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.transactions.cycle_proof import CycleProof
 from weaklink.checker.transactions.isolation_levels import SESSION_LEVELS, IsolationLevel
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.checker.transactions.session_guarantees import check_session_level
 from weaklink.checker.transactions.solver import LevelResult, check_level
-from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_TXNS_TO_MINIMIZE = 50  # A proof with more transactions is not minimized.
 

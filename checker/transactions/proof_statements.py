@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CONFLICT, MicroOpCitation, ProofStatement
 from weaklink.checker.transactions.cycle_proof import ProofStep
 from weaklink.checker.transactions.micro_ops import INITIAL_WRITER, TransactionTable
 from weaklink.checker.transactions.reads_from import ReadAnomaly
@@ -20,7 +21,6 @@ from weaklink.harness.history.formatting import format_value, join_with_conjunct
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import abbreviate_value
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CONFLICT, MicroOpCitation, ProofStatement
 
 MAX_PREMISES = 100  # A proof by search can have exponentially many.
 

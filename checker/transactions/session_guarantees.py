@@ -35,6 +35,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from weaklink.checker.interface import CheckBudget, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
@@ -49,7 +50,6 @@ from weaklink.checker.transactions.micro_ops import INITIAL_WRITER
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.checker.transactions.solver import LevelResult, check_level
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.interfaces.checker import CheckBudget, Verdict
 
 _OPS_PER_BUDGET_POLL = 1000
 

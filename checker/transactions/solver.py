@@ -22,7 +22,9 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckBudget, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.transactions import graph_kernels
 from weaklink.checker.transactions.cycle_proof import CycleProof, prove_cycle
 from weaklink.checker.transactions.dependency_graph import (
@@ -51,8 +53,6 @@ from weaklink.checker.transactions.isolation_levels import (
     implied_levels,
 )
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly, ReadsFrom
-from weaklink.harness.interfaces.checker import CheckBudget, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MAX_INITIAL_SWAPS = 5  # writer swaps to try before any inference
 MAX_SWAPS = 300  # writer swaps to try before each guess

@@ -39,6 +39,8 @@ from weaklink.checker.base.violation import (
     remaining_suffix,
     result_from_violations,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, CheckStages, Detail, StagedChecker
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedLog
 from weaklink.checker.zookeeper.consistency_levels import ZXID_REUSED, add_consistency_levels
 from weaklink.checker.zookeeper.log_replay import SEQUENCE_NUMBER_WRONG, LogReplayChecker
@@ -66,14 +68,6 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    CheckResult,
-    CheckStages,
-    Detail,
-    StagedChecker,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 
 WATCH_CLAUSES = tuple(f"W{i}" for i in range(1, 7))
 CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *WATCH_CLAUSES)

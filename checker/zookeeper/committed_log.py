@@ -14,6 +14,7 @@ from msgspec import UNSET, Struct, ValidationError, convert
 
 from weaklink.checker.base.intervals import consecutive_ranges
 from weaklink.checker.base.op_queries import is_list
+from weaklink.checker.interface import QuotedLogEntry
 from weaklink.checker.zookeeper.request import (
     ADMIN_OPS,
     ARGUMENT_FORMATS,
@@ -28,7 +29,6 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import INVOKE, Op, error_code
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.checker import QuotedLogEntry
 
 ZXID_INDEX_MASK = 0xFFFFFFFF  # The bits of a zxid that hold the entry's log index.
 COMPARED_FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")

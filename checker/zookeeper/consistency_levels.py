@@ -21,8 +21,10 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError, call_zxid
 from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.interface import CheckBudget, CheckResult, Detail, Verdict
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.register import CasRegisterModel
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.log_replay import UPDATE_TYPES
 from weaklink.checker.zookeeper.order_search import MAX_CONFIGS, check_by_search
 from weaklink.checker.zookeeper.request import (
@@ -37,8 +39,6 @@ from weaklink.checker.zookeeper.tree_model import CHILD, DATA_EVENTS, DELETED, R
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, group_by_session
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Detail, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 
 LINEARIZABLE = "linearizable"
 ZOOKEEPER = "zookeeper"

@@ -23,6 +23,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import as_int, call_zxid, index_max_before, is_list
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.interface import QuotedLogEntry
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.committed_log import ZXID_INDEX_MASK, CommittedEntry
 from weaklink.checker.zookeeper.existence import find_existence_effect, observe_existence
@@ -58,8 +60,6 @@ from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, mat
 from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.op import error_code
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import QuotedLogEntry
-from weaklink.harness.interfaces.findings import FindingCode
 
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.

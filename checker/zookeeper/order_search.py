@@ -21,8 +21,10 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.zookeeper.request import (
     ZooKeeperCall,
     format_request_origin,
@@ -34,8 +36,6 @@ from weaklink.checker.zookeeper.session_order import SessionChains, SessionStep,
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MAX_CONFIGS = 2_000_000  # About 1 GB of memory.
 MAX_MINIMIZATION_CONFIGS = 20_000  # For each attempt to leave requests out of a counterexample.

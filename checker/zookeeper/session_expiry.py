@@ -24,6 +24,7 @@ from operator import attrgetter
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, index_first_at_least, running_max
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.leader_contact import LeaderContact
 from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall, format_request_origin
@@ -31,7 +32,6 @@ from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.interfaces.findings import FindingCode
 
 SESSION_EXPIRED_EARLY = ConsistencyRule(
     FindingCode.SESSION_EXPIRED_EARLY,

@@ -26,6 +26,7 @@ from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, is_list, running_max
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
@@ -66,7 +67,6 @@ from weaklink.checker.zookeeper.watch_rules import (
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.history.formatting import format_zxid, pluralize
 from weaklink.harness.history.op import WATCH, Op
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 
 NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # A read that failed with these set no watch.
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.request import ZooKeeperCall
 from weaklink.checker.zookeeper.tree_model import CHILD, CHILD_EVENTS, DATA_EVENTS
 from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.interfaces.findings import FindingCode
 
 DISCONNECTED = "disconnected"  # The session event of a client that may have dropped its watches.
 

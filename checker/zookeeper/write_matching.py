@@ -18,6 +18,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import call_zxid, group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.interface import QuotedLogEntry
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry, CommittedLog, merge_node_logs
 from weaklink.checker.zookeeper.request import (
     ADMIN_OPS,
@@ -35,8 +37,6 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op, error_code
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.checker import QuotedLogEntry
-from weaklink.harness.interfaces.findings import FindingCode
 
 ENTRY_TYPES_BY_OP = {
     "write": ("create", "setData"),

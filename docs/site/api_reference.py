@@ -18,7 +18,7 @@ SECTIONS = {
     "Searches": ("harness.search",),
     "Histories": ("harness.history", "harness.results"),
     "Models": ("checker.models",),
-    "Checkers": ("checker", "harness.interfaces.checker", "harness.interfaces.findings"),
+    "Checkers": ("checker", "checker.interface", "checker.proof.findings"),
     "Adapters for external systems": ("harness.interfaces.external_system",),
     "Faults": ("nemesis",),
     "Systems, clients and workloads": ("harness.interfaces", "harness.clients"),

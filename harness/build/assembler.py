@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from weaklink import systems
+from weaklink.checker.interface import Checker
 from weaklink.harness.analysis.health_check import OperationHealthCheck
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.build import components
@@ -16,7 +17,6 @@ from weaklink.harness.clients.padding import pad_values
 from weaklink.harness.generator import Generator
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.driver import Driver, DriverConfig
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem

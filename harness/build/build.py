@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Checker, OnlineChecker
 from weaklink.harness.analysis.health_check import OperationHealthCheck
 from weaklink.harness.build.ambiguities import warn_about_ambiguities
 from weaklink.harness.build.plan_builder import BuiltPlan, PlanBuilder
@@ -27,7 +28,6 @@ from weaklink.harness.build.system_config import log_rules
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Checker, OnlineChecker
 from weaklink.harness.interfaces.driver import Driver, DriverConfig
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.interfaces.external_system import ExternalSystem

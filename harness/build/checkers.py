@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 
 from weaklink.checker import REGISTRY
+from weaklink.checker.interface import Checker, OnlineChecker, Verdict
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
@@ -18,7 +19,6 @@ from weaklink.harness.build.driver_options import limits_bandwidth
 from weaklink.harness.build.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.build.system_config import log_rules
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.interfaces.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan, list_package_names

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Checker
 from weaklink.harness.base.errors import UserError, format_user_code_location, suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
@@ -35,7 +36,6 @@ from weaklink.harness.build.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.build.seeded_bugs import inject_workload_bug, select_bug, system_bugs
 from weaklink.harness.build.system_config import effective_system
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.driver import Driver, SystemSpec, select_driver
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem

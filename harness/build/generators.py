@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import json
 
+from weaklink.checker.interface import OnlineChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
@@ -27,7 +28,6 @@ from weaklink.harness.generator.script import (
 from weaklink.harness.generator.work_limits import limit_pending, until_event_limit, until_outage
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
-from weaklink.harness.interfaces.checker import OnlineChecker
 from weaklink.harness.interfaces.driver import (
     REPLICAS_BEHIND,
     REPLICAS_COMPARED,

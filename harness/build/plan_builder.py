@@ -12,6 +12,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from weaklink.checker.interface import Checker
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
 from weaklink.harness.build import components, validation
@@ -23,7 +24,6 @@ from weaklink.harness.build.system_config import locate_errors, log_rules
 from weaklink.harness.build.workload_builder import WorkloadBuilder, try_build
 from weaklink.harness.build.workload_support import find_support_error
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.driver import SystemSpec, select_driver
 from weaklink.harness.interfaces.system import System, all_node_ids, is_import_path
 from weaklink.harness.interfaces.workload import Workload

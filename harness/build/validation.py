@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
@@ -20,11 +22,9 @@ from weaklink.harness.build.system_config import (
 )
 from weaklink.harness.build.workload_builder import DeclaredCheck
 from weaklink.harness.drivers.sim import message_costs
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver import select_driver
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import (

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build import seeded_bugs
 from weaklink.harness.build.describe import plan_info
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import (
     CheckOutcome,

@@ -16,10 +16,10 @@ from weaklink.checker.base.limited_check import (
     explain_verdict,
     reach_verdict,
 )
+from weaklink.checker.interface import Checker, CheckResult, CheckStages, iter_check_stages
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker, CheckResult, CheckStages, iter_check_stages
 from weaklink.nemesis.recorded.absent_nodes import omit_unrestored_replicas
 
 LIMIT_HINTS = (

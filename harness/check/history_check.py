@@ -31,6 +31,15 @@ from weaklink.checker.base.limited_check import (
     load_within_limit,
     reach_verdict,
 )
+from weaklink.checker.interface import (
+    CheckResult,
+    CheckStages,
+    Detail,
+    LogExcerpt,
+    Verdict,
+    apply_gaps,
+    iter_check_stages,
+)
 from weaklink.checker.linearizability import initial_state
 from weaklink.checker.linearizability.checker import KeyProgressCallback
 from weaklink.checker.lookup import (
@@ -40,6 +49,8 @@ from weaklink.checker.lookup import (
     suggest_level_options,
 )
 from weaklink.checker.models.base import Model
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.selection import CheckOptions, adapt_history, build_checker
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
@@ -49,17 +60,6 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.micro_op_text import is_plain_op
 from weaklink.harness.history.op import INVOKE, OK
 from weaklink.harness.importers.import_assumptions import describe_assumptions
-from weaklink.harness.interfaces.checker import (
-    CheckResult,
-    CheckStages,
-    Detail,
-    LogExcerpt,
-    Verdict,
-    apply_gaps,
-    iter_check_stages,
-)
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.results import history_loader
 
 T = TypeVar("T")

@@ -26,9 +26,9 @@ from weaklink.checker.base.budget import (
     wall_clock_limit,
 )
 from weaklink.checker.base.limited_check import OUT_OF_MEMORY
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.check.descendants import DescendantProcesses
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 S = TypeVar("S")
 

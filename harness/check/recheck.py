@@ -12,6 +12,9 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.budget import LimitExceeded, TimeBudget, run_within_limits
 from weaklink.checker.base.limited_check import describe_omission, load_within_limit
+from weaklink.checker.interface import Checker, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness import report
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -29,10 +32,7 @@ from weaklink.harness.check import run_gaps
 from weaklink.harness.check.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
 from weaklink.harness.check.run_checks import checkers_for_partial_run
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.findings import Finding
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.machine.installer.spec import InstalledPackage

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from weaklink.checker.interface import Checker, CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run import node_reports
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
@@ -12,11 +15,8 @@ from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.check_suite import CheckSuite
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.results.error_findings import (
     error_to_finding,
     summarize_errors,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.warnings import describe_unparsed_reads, find_unparsed_reads
 from weaklink.harness.results.run_result import COMPLETENESS_CHECK

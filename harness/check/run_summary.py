@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult, Verdict, ViolationAlarm
 from weaklink.checker.run import node_reports
 from weaklink.harness.analysis.recovery_times import RecoveryTimes, measure_recovery_times
 from weaklink.harness.analysis.time_use import TimeUse, divide_run_clock
@@ -22,7 +23,6 @@ from weaklink.harness.check.run_performance import measure_run, warn_about_basis
 from weaklink.harness.check.trigger_hits import find_trigger_hits
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
-from weaklink.harness.interfaces.checker import CheckResult, Verdict, ViolationAlarm
 from weaklink.harness.interfaces.server_settings import ReportsSettings
 from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.report.extensions import get_report_extension

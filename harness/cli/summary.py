@@ -9,6 +9,8 @@ from textwrap import wrap
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict, format_log_excerpts
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.analysis.antithesis_assertions import (
     AssertionCoverage,
     find_uncovered_assertions,
@@ -31,8 +33,6 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
-from weaklink.harness.interfaces.checker import Verdict, format_log_excerpts
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts

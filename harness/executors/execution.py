@@ -13,6 +13,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -32,7 +33,6 @@ from weaklink.harness.build.describe.plan_info import (
     system_name,
 )
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan

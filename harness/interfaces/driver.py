@@ -10,6 +10,8 @@ from typing import Annotated, Any, Protocol, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -17,9 +19,7 @@ from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.performance import BusyTimeCounters, MessageCounters
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.state_machine import ClientStateMachine

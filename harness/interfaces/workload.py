@@ -11,11 +11,11 @@ from typing import Annotated, Any
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Checker
 from weaklink.harness.base.options import OptionCode, OptionError, Options, ScalarType
 from weaklink.harness.base.sizes import format_size, parse_size
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.service_check import ServiceSequence
 from weaklink.harness.interfaces.state_machine import ClientStateMachine

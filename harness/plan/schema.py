@@ -14,6 +14,8 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.gaps import list_gap_codes
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.extensions import ExtensionPoint
@@ -31,10 +33,8 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.gaps import list_gap_codes
 from weaklink.harness.interfaces.performance import PerformanceLimit
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.system import System

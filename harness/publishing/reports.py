@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import is_quiet, log_warning
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text import junit
 from weaklink.harness.results.campaign_stats import describe_skipped_runs, list_run_directories

@@ -9,13 +9,13 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Anomaly, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import HOUR, MS, US, Nanos
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, Op
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.results.run_result import CheckOutcome, primary_failures
 from weaklink.nemesis.recorded.intervals import nemesis_events
 

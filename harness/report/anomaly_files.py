@@ -11,10 +11,10 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from weaklink.checker.interface import Anomaly, CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.report.plots import anomaly as picture, replicas
 from weaklink.harness.report.swimlanes import index_calls, list_observations
 from weaklink.harness.report.text.verdicts import format_anomaly_title

@@ -12,6 +12,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Anomaly, Verdict
+from weaklink.checker.proof.findings import FindingCode, find_crash_time
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -19,9 +22,6 @@ from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, Verdict
-from weaklink.harness.interfaces.findings import FindingCode, find_crash_time
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
 from weaklink.harness.report.text.evidence import find_tasks_by_package

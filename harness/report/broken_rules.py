@@ -6,8 +6,8 @@ says which order was required.
 
 from __future__ import annotations
 
-from weaklink.harness.interfaces.checker import Anomaly
-from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.findings import FindingCode
 
 _RULES: dict[str, tuple[FindingCode, ...]] = {
     # Registers and versions

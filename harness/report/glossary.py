@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.interfaces.checker import Anomaly
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.report.broken_rules import get_broken_rule
 
 _DEFINITIONS = {

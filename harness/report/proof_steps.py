@@ -8,6 +8,8 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from weaklink.checker.interface import Anomaly, DependencyEdge, name_operations
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import (
     READ_OPS,
     format_call_label,
@@ -21,8 +23,6 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge, name_operations
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.report.swimlanes import describe_observation
 
 # Labels are wrapped, and a proof may depend on any part of a value, so little is left out.

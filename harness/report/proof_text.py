@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
+from weaklink.checker.interface import CONFLICT, Anomaly, ProofStatement
 from weaklink.harness.history.formatting import (
     format_call_label,
     join_with_conjunction,
@@ -14,7 +15,6 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO, OK
-from weaklink.harness.interfaces.checker import CONFLICT, Anomaly, ProofStatement
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 MAX_WHOLE_TRANSACTION = 4  # The label of a longer one has only the cited micro-operations.

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Anomaly, CheckResult
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.machine.installer.spec import InstalledPackage

@@ -9,11 +9,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, WATCH, Op
-from weaklink.harness.interfaces.checker import Anomaly
 
 MAX_COUNTEREXAMPLE_OPS = 12
 WATCH_EVENT_MARK = "event"

@@ -19,6 +19,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
@@ -26,7 +27,6 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.migration import (
     FORMAT_VERSION,
     OLDEST_FORMAT,

@@ -9,11 +9,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.proof.findings import Finding, IdentityValue
 from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, is_internal_name
-from weaklink.harness.interfaces.findings import Finding, IdentityValue
 from weaklink.harness.results.signature import normalize_message
 
 # Fixed by POSIX, so they also hold on remote hosts.

@@ -12,12 +12,12 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results.run_directory import (

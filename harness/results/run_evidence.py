@@ -6,11 +6,11 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.analysis.role_changes import RoleChange
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import DisabledCheck
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome
 

@@ -10,6 +10,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from weaklink.checker.interface import (
+    CheckResult,
+    Detail,
+    LogExcerpt,
+    PartialLinearization,
+    Verdict,
+    apply_gaps,
+)
+from weaklink.checker.proof.findings import Finding, FindingCode, list_remedies
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage
 from weaklink.harness.analysis.event_coverage import AimedFault
 from weaklink.harness.analysis.file_kinds import FileKinds
@@ -21,17 +31,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.formatting import strip_control_chars
-from weaklink.harness.interfaces.checker import (
-    CheckResult,
-    Detail,
-    LogExcerpt,
-    PartialLinearization,
-    Verdict,
-    apply_gaps,
-)
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.findings import Finding, FindingCode, list_remedies
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks

@@ -12,8 +12,8 @@ import re
 
 from msgspec import Struct
 
-from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.interfaces.findings import Finding, IdentityValue
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.findings import Finding, IdentityValue
 
 MAX_SCANNED = 2_000  # Characters. A message may end with log lines of any length.
 MAX_NORMALIZED = 200  # Characters.

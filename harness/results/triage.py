@@ -13,12 +13,12 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.analysis.antithesis_assertions import find_uncovered_assertions
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.acceptance_history import AcceptanceStatus, track_acceptances

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from weaklink.checker.interface import ViolationAlarm
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import ViolationAlarm
 from weaklink.harness.interfaces.driver import DriverResult
 
 

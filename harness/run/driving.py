@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT
+from weaklink.checker.interface import OnlineChecker, ViolationAlarm
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.durations import SECOND, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -25,7 +26,6 @@ from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDir
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import OnlineChecker, ViolationAlarm
 from weaklink.harness.interfaces.driver import DriverConfigHook, DriverResult, DriverStatus
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.capture.assembly import assemble_capture
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver import DriverConfigHook, DriverStatus
 from weaklink.harness.results.run_result import RunResult
 

@@ -11,6 +11,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
@@ -22,7 +23,6 @@ from weaklink.harness.check.run_summary import (
     summarize_verdicts,
 )
 from weaklink.harness.check.stored_files import find_file_kinds
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.driving import (

@@ -11,13 +11,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
+from weaklink.checker.interface import CheckResult
 from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check.accepted_failures import list_violation_signatures
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import choose_watched_focus

@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
@@ -17,9 +19,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.replay_comparison import normalize_events
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver import DriverConfig, DriverStatus
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.recording.builder import save_recording
 from weaklink.harness.recording.focus import RecordingFocus, choose_focus, choose_watched_focus
 from weaklink.harness.recording.recorded_steps import ValueFormatter

@@ -14,6 +14,9 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import list_remedies
+from weaklink.checker.proof.gaps import Gap, mark_accepted
 from weaklink.harness import generator as gen
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.crash_log_parser import shorten_stack_traces
@@ -38,12 +41,9 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver import DriverConfig, DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.findings import list_remedies
-from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 from weaklink.harness.interfaces.workload import Workload
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.redaction import SecretRedactor

@@ -7,10 +7,10 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.build import plan_loader
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.results.run_result import RunResult

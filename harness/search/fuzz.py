@@ -8,15 +8,15 @@ from itertools import combinations, count
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.formatting import pluralize, sanitize_line
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.error_findings import error_to_finding, find_crash_cause

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.executors.execution import ExecutorConfig
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.kind import PlanKind, load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory

@@ -48,13 +48,13 @@ _HOMES = {
     "harness.base.options": "Duration OptionError Options",
     "harness.clients.coroutine": "CoroutineClient SendAndWait Sleep",
     "harness.interactive.cluster": "Cluster",
-    "harness.interfaces.checker": "CheckResult Verdict",
+    "checker.interface": "CheckResult Verdict",
     "harness.interfaces.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"
     " SimulationSupport SupportsBackup SupportsMembership SupportsReadiness SupportsRoles"
     " ClusterContext SupportsFormation SupportsLeadershipTransfer SupportsMaintenance"
     " SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
-    "harness.interfaces.findings": "Finding",
+    "checker.proof.findings": "Finding",
     "nemesis.tolerance": "FaultLimit",
     "nemesis.actions": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"
     " PowerFailure Role ShapeLinks SlowDisk StrobeClock",

@@ -5,6 +5,7 @@
 from weaklink.apps.public_names import *  # noqa: F403
 from weaklink.checker.api import check as check
 from weaklink.checker.bounded_staleness import BoundedStalenessChecker as BoundedStalenessChecker
+from weaklink.checker.interface import CheckResult as CheckResult, Verdict as Verdict
 from weaklink.checker.linearizability.checker import (
     LinearizabilityChecker as LinearizabilityChecker,
 )
@@ -47,6 +48,7 @@ from weaklink.checker.models.register import (
     RegisterModel as RegisterModel,
     VersionedRegisterModel as VersionedRegisterModel,
 )
+from weaklink.checker.proof.findings import Finding as Finding
 from weaklink.checker.properties.kafka import KafkaChecker as KafkaChecker
 from weaklink.checker.run.availability import AvailabilityChecker as AvailabilityChecker
 from weaklink.checker.run.convergence import ConvergenceChecker as ConvergenceChecker
@@ -82,7 +84,6 @@ from weaklink.harness.history.op import (
 )
 from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
 from weaklink.harness.interactive.cluster import Cluster as Cluster
-from weaklink.harness.interfaces.checker import CheckResult as CheckResult, Verdict as Verdict
 from weaklink.harness.interfaces.external_system import (
     ClientLibrary as ClientLibrary,
     ClientSettings as ClientSettings,
@@ -107,7 +108,6 @@ from weaklink.harness.interfaces.external_system import (
     SupportsUrl as SupportsUrl,
     SupportsVersion as SupportsVersion,
 )
-from weaklink.harness.interfaces.findings import Finding as Finding
 from weaklink.harness.interfaces.guarantees import (
     Guarantee as Guarantee,
     SettingRange as SettingRange,

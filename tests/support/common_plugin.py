@@ -111,8 +111,8 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture(autouse=True, scope="session")
 def require_remedies() -> Iterator[None]:
     """Fail any test in which a built-in checker gives an unknown verdict without a remedy."""
-    from weaklink.harness.interfaces.checker import CheckResult
-    from weaklink.harness.interfaces.findings import Finding
+    from weaklink.checker.interface import CheckResult
+    from weaklink.checker.proof.findings import Finding
 
     create = CheckResult.unknown
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
+from weaklink.checker.interface import Anomaly, CheckResult, Verdict
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.page.page_data import PageData

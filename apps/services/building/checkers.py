@@ -27,9 +27,9 @@ from weaklink.apps.services.checkers.operation_assertions import OperationAssert
 from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.apps.services.checkers.step_faults import StepFaultsAppliedChecker
 from weaklink.apps.services.op_templates import parse_login
+from weaklink.checker.interface import Checker
 from weaklink.harness.build.checkers import CheckerBuilder, names_any_check
 from weaklink.harness.build.plan_builder import CheckablePlan
-from weaklink.harness.interfaces.checker import Checker
 
 
 class ApplicationCheckerBuilder(CheckerBuilder):

@@ -28,6 +28,8 @@ from weaklink.apps.services.checkers.recovery_findings import (
     may_be_idle_by_design,
 )
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.recovery import (
     MORE_REQUESTS_REMEDY,
@@ -39,8 +41,6 @@ from weaklink.checker.run.recovery import (
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 

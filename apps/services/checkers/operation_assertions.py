@@ -28,15 +28,15 @@ from weaklink.apps.services.operation_report import (
 )
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import BaseFindingCode, Finding
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.clients.served import classify_outcome
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import BaseFindingCode, Finding
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.windows import FaultWindows, find_node_outages
 

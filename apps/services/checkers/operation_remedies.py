@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.operation_report import get_operation_report
+from weaklink.checker.proof.findings import BaseFindingCode, FindingCode
 from weaklink.harness.clients.request_codes import NO_ROWS
 from weaklink.harness.history.op import OK, Op
-from weaklink.harness.interfaces.findings import BaseFindingCode, FindingCode
 
 _SEE_LOGS = "Look for the cause in the logs of the nodes."
 

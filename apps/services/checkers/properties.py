@@ -44,12 +44,12 @@ from weaklink.apps.services.properties.watch_periods import (
 )
 from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.clients.requests import RequestKind
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.results.signature import normalize_message, normalize_summary
 from weaklink.nemesis.recorded.intervals import (
     find_disturbed_periods,

@@ -14,12 +14,12 @@ from weaklink.apps.services.checkers.recovery_analysis import (
     RequestGroup,
 )
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.recovery import MORE_REQUESTS_REMEDY
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
 
 

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.request_faults import BrokenConnection, find_open_broken_connections
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
+from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.nemesis.catalog import STEP
 from weaklink.nemesis.recorded.intervals import FaultInterval
 

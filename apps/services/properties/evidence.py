@@ -16,8 +16,8 @@ from weaklink.apps.services.properties.syntax import (
     QueryProperty,
 )
 from weaklink.apps.services.properties.values import equality_key
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.clients.requests import RequestKind
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 _CAPTURE_REMEDY = (
     "Correct the path in the operation's `capture`. If such a response is a rejection, add "

@@ -22,8 +22,8 @@ from weaklink.apps.services.properties.syntax import (
     format_duration_setting,
 )
 from weaklink.apps.services.properties.watch_periods import progress_timeout
+from weaklink.checker.proof.findings import BaseFindingCode
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.interfaces.findings import BaseFindingCode
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
 MAX_DELAY_FACTOR = 3  # The same for `max_delay`.

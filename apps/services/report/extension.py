@@ -14,8 +14,8 @@ from weaklink.apps.intercept.traffic import find_undecoded_traffic
 from weaklink.apps.plan_sections import ApplicationSection, tracks_steps
 from weaklink.apps.services.report.log_groups import drop_startup_lines
 from weaklink.apps.services.report.sequence_format import ItemSequence
+from weaklink.checker.interface import Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import ReportAdditions, ReportExtension
 from weaklink.harness.report.reported_run import ReportedRun

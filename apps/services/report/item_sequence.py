@@ -35,6 +35,7 @@ from weaklink.apps.services.report.sequence_format import (
     SequenceStepKind,
 )
 from weaklink.apps.services.stubs.calls import StubCall, decode_stub_call
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.formatting import (
     format_op_error,
@@ -43,7 +44,6 @@ from weaklink.harness.history.formatting import (
     truncate_end,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.results.node_logs import LogLine
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import STEP

@@ -34,6 +34,7 @@ from weaklink.apps.services.stubs.calls import (
     encode_stub_call,
 )
 from weaklink.apps.services.stubs.connection import StubConnection
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms import host_files
@@ -42,7 +43,6 @@ from weaklink.harness.drivers.live.processes.control_channel import ControlChann
 from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.nemesis.runtime.triggers import TriggerSet
 
 if TYPE_CHECKING:

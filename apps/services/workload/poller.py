@@ -40,11 +40,11 @@ from weaklink.apps.services.properties.timing import (
 from weaklink.apps.services.properties.watch_periods import progress_timeout
 from weaklink.apps.services.stubs.calls import StubCall
 from weaklink.apps.services.workload.queries import QueryExecutor, describe_query_error
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import SMOKE_RESULT_F, Op, observation
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.external_system import NodeAddresses
 
 if TYPE_CHECKING:

@@ -19,10 +19,10 @@ from weaklink.apps.sweep.session_spec import (
     find_case_record,
     find_scenario_records,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.gaps import Gap
 
 
 def list_unread_data(stores: StoreCoverage, service: str) -> list[Gap]:

@@ -10,14 +10,14 @@ import pytest
 
 from tests.support.code_usage import list_reported_codes
 from tests.support.paths import ROOT, list_source_files
-from tests.unit.harness.interfaces.test_findings import check_findings_are_documented
+from tests.unit.checker.proof.test_findings import check_findings_are_documented
 from weaklink.apps.codes import AppErrorCode, AppFindingCode, AppGapCode, AppNoteCode
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote, find_nondeterminism_codes
 from weaklink.harness.cli.commands.check import parse_gap_codes
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.report.attribution import attribute_error
 

@@ -10,12 +10,12 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from weaklink.checker.base.budget import memory_limit_reached
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, decide_key
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.search.common import MemoryMeter, SearchProgress
 from weaklink.checker.models.base import Model
-from weaklink.harness.interfaces.checker import CheckBudget
-from weaklink.harness.interfaces.findings import Finding
+from weaklink.checker.proof.findings import Finding
 
 FIRST_ROUND_SLICES = 8  # Slices of work per key.
 ROUND_GROWTH_FACTOR = 4

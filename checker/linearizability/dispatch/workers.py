@@ -34,6 +34,7 @@ from weaklink.checker.base.budget import (
     run_within_limits,
 )
 from weaklink.checker.base.subprocesses import running_worker, take_over_stdout
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
 from weaklink.checker.linearizability.dispatch.scheduler import (
     KeyProgress,
@@ -42,10 +43,9 @@ from weaklink.checker.linearizability.dispatch.scheduler import (
 )
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.sizes import format_size
-from weaklink.harness.interfaces.checker import CheckBudget
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 GRACE_PERIOD_S = 5.0  # Time past the limit for a worker to report its progress.
 POLL_INTERVAL_S = 0.1  # How often the budget is polled.

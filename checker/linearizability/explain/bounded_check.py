@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.linearizability.explain.counterexample import Counterexample
 from weaklink.checker.linearizability.explain.string_abstraction import abstract_model
 from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE
 from weaklink.checker.models.base import BLIND, UPDATE, Model, ModelWrapper
-from weaklink.harness.interfaces.checker import CheckBudget
 
 SLICES_PER_CHECK = 15
 MAX_UNDECIDED_CHECKS = 12  # Once this many checks run out of work, further ones probably would too.

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import OTHER_VALUE, DependencyEdge
 from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
@@ -19,10 +20,9 @@ from weaklink.checker.linearizability.encode.operations import (
 )
 from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import WRITE_OPS
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.checker import OTHER_VALUE, DependencyEdge
-from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_LISTED_OPS = 20  # Per explanation.
 SHORT_HISTORY_OPS = 300  # Up to this length, a counterexample may start at the beginning.

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.violation import location_fields
+from weaklink.checker.interface import Anomaly, CheckBudget, PartialLinearization
 from weaklink.checker.linearizability.dispatch.portfolio import (
     COUNTER_BOUNDS_ALGORITHM,
     PROJECTION_ALGORITHM,
@@ -60,10 +61,9 @@ from weaklink.checker.linearizability.monitors.register import RegisterConflict,
 from weaklink.checker.linearizability.monitors.sets import explain_element_violation
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
 from weaklink.checker.models.collections import CollectionModel, SetModel
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.checker import Anomaly, CheckBudget, PartialLinearization
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals, format_fault_context
 
 OrderFinder = Callable[[], tuple[PartialLinearization, ...]]

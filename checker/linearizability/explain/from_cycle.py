@@ -23,8 +23,8 @@ from weaklink.checker.linearizability.explain.messages.phrases import HeadlineCo
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.story import is_valid_without
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import REMOVAL_OPS
-from weaklink.harness.interfaces.findings import FindingCode
 
 NEIGHBOR_COUNT = 5  # Of the operations before the violation, and of those that overlap it.
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.encode.operations import (
     Operation,
     classify_ops,
@@ -36,7 +37,6 @@ from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CheckBudget
 
 PROBE_OP = "look whether it is this"
 MAX_PROBED_STATES = 40  # More than a message can list.

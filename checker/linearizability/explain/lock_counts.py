@@ -20,8 +20,8 @@ from weaklink.checker.linearizability.explain.counterexample import (
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.models import lock
 from weaklink.checker.models.base import Model
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.interfaces.findings import FindingCode
 
 _COUNTED_MODELS = (
     lock.MutexModel,

@@ -19,6 +19,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
 from weaklink.checker.linearizability.explain.counterexample import (
@@ -33,7 +34,6 @@ from weaklink.checker.linearizability.explain.relaxed_search import (
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.string_abstraction import drop_unobservable_ops
 from weaklink.checker.linearizability.explain.windows import WindowedFinder
-from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_OPS_AFTER_CUT = 3_000  # Completed operations, for the relaxed search.
 # Operations added to a candidate, without and with an anchor.

@@ -19,6 +19,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import (
+    CheckBudget,
+    IllegalNextOp,
+    LinearizationStep,
+    PartialLinearization,
+)
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops, take_prefix
 from weaklink.checker.linearizability.explain.counterexample import (
     Counterexample,
@@ -32,12 +38,6 @@ from weaklink.checker.linearizability.explain.messages.generic import (
 from weaklink.checker.models.base import Model
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import (
-    CheckBudget,
-    IllegalNextOp,
-    LinearizationStep,
-    PartialLinearization,
-)
 
 MAX_LINEARIZATIONS = 5  # Reported per anomaly.
 MAX_EARLIER_DEAD_ENDS = 50  # Dead ends retained from earlier returns.

@@ -20,6 +20,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.interface import Anomaly, CheckBudget
 from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.encode import encode_as_indeterminate
 from weaklink.checker.linearizability.encode.operations import (
@@ -51,7 +52,6 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 from weaklink.harness.history.values import values_equal
 from weaklink.harness.importers.import_assumptions import iter_single_key_ops
-from weaklink.harness.interfaces.checker import Anomaly, CheckBudget
 
 MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.
 MIN_BISECTION_RECHECKS = 20  # Bisection cannot succeed if the work limit allows fewer.

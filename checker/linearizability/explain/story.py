@@ -24,6 +24,7 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain import verify
 from weaklink.checker.linearizability.explain.counterexample import (
@@ -38,7 +39,6 @@ from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.windows import MAX_WINDOW_OPS, WindowedFinder
 from weaklink.checker.linearizability.witness import find_linearization
 from weaklink.checker.models.base import BLIND, Model
-from weaklink.harness.interfaces.checker import CheckBudget
 
 # How many operations before a core are searched for the writes behind it.
 LOOK_BACK_OPS = 100

@@ -27,6 +27,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
     OTHER_STATE,
@@ -44,7 +45,6 @@ from weaklink.checker.linearizability.explain.relaxed_search import (
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.models.base import BLIND
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.checker import CheckBudget
 
 MAX_KEPT_OPS = 60  # Before minimization.
 MAX_WINDOW_OPS = 3_000  # Completed operations, in all windows together.

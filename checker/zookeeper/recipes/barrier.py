@@ -45,13 +45,13 @@ from weaklink.checker.base.violation import (
     result_from_violations,
     result_with_counts,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, ClientPeriod, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes.lock import find_exempt_spans
 from weaklink.harness.base.durations import format_duration, parse_duration
 from weaklink.harness.history.formatting import format_time, format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, ClientPeriod, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 
 ENTERED_EARLY = ConsistencyRule(
     FindingCode.BARRIER_ENTERED_EARLY,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from weaklink.checker.interface import ClientPeriod
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import PAUSES_REPORT
-from weaklink.harness.interfaces.checker import ClientPeriod
 
 
 def find_client_pauses(calls: Iterable[Call]) -> list[ClientPeriod]:

@@ -42,11 +42,11 @@ from weaklink.checker.base.violation import (
     format_process,
     result_with_counts,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 CONFIG_MIXED = ConsistencyRule(
     FindingCode.CONFIG_MIXED,

@@ -41,9 +41,9 @@ from weaklink.checker.base.violation import (
     format_process,
     result_with_counts,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 LOST_UPDATE = ConsistencyRule(
     FindingCode.LOST_UPDATE,

@@ -20,10 +20,10 @@ from weaklink.checker.base.violation import (
     format_process,
     result_from_violations,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 
 MIN_ACQUIRES = 20  # With fewer acquires, the mean is not meaningful.
 MAX_SHOWN_WAKEUPS = 8

@@ -28,14 +28,14 @@ from weaklink.checker.base.violation import (
     format_at_zxid,
     format_process,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes import lock
 from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, TenureSequence
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import FindingCode
 
 OLDER_LEADER_ELECTED = ConsistencyRule(
     FindingCode.OLDER_LEADER_ELECTED,

@@ -60,7 +60,9 @@ from weaklink.checker.base.violation import (
     result_with_counts,
     total_suffix,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult, ClientPeriod, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes.client_pauses import find_client_pauses
 from weaklink.harness.base.durations import Nanos, format_duration, parse_duration
 from weaklink.harness.history import formatting
@@ -68,8 +70,6 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, ClientPeriod, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 
 TOKEN_REUSED = ConsistencyRule(

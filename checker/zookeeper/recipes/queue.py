@@ -46,12 +46,12 @@ from weaklink.checker.base.violation import (
     format_process,
     result_with_counts,
 )
+from weaklink.checker.interface import CheckBudget, CheckResult
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 DUPLICATE_DELIVERY = ConsistencyRule(
     FindingCode.DUPLICATE_DELIVERY,

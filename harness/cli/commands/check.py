@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.budget import LimitExceeded, format_limit_hint
 from weaklink.checker.base.limited_check import describe_omission
+from weaklink.checker.interface import CheckResult, format_log_excerpts
 from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_VALUE
 from weaklink.checker.lookup import (
     JEPSEN_PREFIX,
@@ -26,6 +27,8 @@ from weaklink.checker.lookup import (
     is_custom_model,
     is_register_transaction_model,
 )
+from weaklink.checker.proof.findings import Finding, list_remedies
+from weaklink.checker.proof.gaps import list_gap_codes
 from weaklink.checker.selection import CheckOptions
 from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.durations import parse_duration_option
@@ -60,9 +63,6 @@ from weaklink.harness.history.formatting import (
     strip_control_chars,
 )
 from weaklink.harness.importers.column_mapping import ColumnMapping
-from weaklink.harness.interfaces.checker import CheckResult, format_log_excerpts
-from weaklink.harness.interfaces.findings import Finding, list_remedies
-from weaklink.harness.interfaces.gaps import list_gap_codes
 
 DEFAULT_MEMORY_LIMIT = "1GB"
 

@@ -7,6 +7,7 @@ from itertools import groupby
 from pathlib import Path
 from textwrap import indent, wrap
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.log import is_verbose
 from weaklink.harness.build import plan_loader
@@ -14,7 +15,6 @@ from weaklink.harness.build.describe.component_names import list_component_names
 from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.parser import expand_matrix, read_plan
 from weaklink.harness.plan.schema import NO_WORKLOAD, Plan

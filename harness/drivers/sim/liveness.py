@@ -10,6 +10,8 @@ from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.clients.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.drivers.sim.fault_target import SimCluster
@@ -17,8 +19,6 @@ from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.interfaces.liveness import ClusterHealth, LivenessRule
 from weaklink.harness.interfaces.service_check import MIN_FAILURES
 from weaklink.nemesis.actions import ADD_NODE, CLIENTS, REMOVE_NODE, DropLinks

@@ -8,13 +8,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from weaklink.checker.interface import ViolationAlarm
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.interfaces.checker import ViolationAlarm
 from weaklink.harness.interfaces.driver import ClockSpan, DriverResult
-from weaklink.harness.interfaces.gaps import Gap
 
 
 class LiveDriverResult(Struct, frozen=True):

@@ -10,9 +10,9 @@ from typing import Any
 
 import msgspec
 
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.migration.prerelease import (
     PRERELEASE_SYSTEM_DEFAULTS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from weaklink.harness.interfaces.gaps import GapCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.plan.yaml_source import PlanNode, build_tree
 
 

@@ -6,16 +6,16 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
-from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import (
+from weaklink.checker.interface import (
     Anomaly,
     CheckResult,
     PartialLinearization,
     Verdict,
     format_log_excerpts,
 )
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.recording.focus import find_stuck_time
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.page.transaction_graph import render_transaction_graph

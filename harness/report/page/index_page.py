@@ -19,6 +19,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_DESCRIPTIONS,
@@ -29,7 +30,6 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import pluralize, sanitize_line
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable

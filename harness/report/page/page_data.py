@@ -15,6 +15,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.history.formatting import (
@@ -28,7 +29,6 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.recording.recording import Recording
 from weaklink.harness.report.page.anomaly_view import PageAnomaly
 from weaklink.harness.report.page.node_periods import (

@@ -11,10 +11,10 @@ from markupsafe import Markup
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import dump_plan, format_hosts

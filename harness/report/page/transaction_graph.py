@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 
 from markupsafe import Markup
 
+from weaklink.checker.interface import CONFLICT, Anomaly
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import CONFLICT, Anomaly
 from weaklink.harness.report.plots.transaction_layout import (
     FONT_SIZE,
     LayoutBox,

@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly, QuotedLogEntry
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import (
     format_client,
@@ -22,7 +23,6 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
-from weaklink.harness.interfaces.checker import Anomaly, QuotedLogEntry
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.broken_rules import get_broken_rule
 from weaklink.harness.report.edge_kinds import get_edge_kind

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_client, format_time, pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.report.palette import OUTCOME_COLORS, RED
 from weaklink.harness.report.plots.figures import OUTCOME_LABELS

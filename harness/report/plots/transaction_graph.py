@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from weaklink.checker.interface import CONFLICT, Anomaly
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import CONFLICT, Anomaly
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.harness.report.plots.figures import add_point_axes

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
+from weaklink.checker.interface import OTHER_VALUE, Anomaly, CheckResult
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
@@ -19,7 +20,6 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.history.values import to_json_data, value_key
-from weaklink.harness.interfaces.checker import OTHER_VALUE, Anomaly, CheckResult
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle, name_anomaly_ops
 from weaklink.harness.report.proof_text import format_conclusion, format_op_label, format_statement

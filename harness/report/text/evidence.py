@@ -14,13 +14,13 @@ from typing import Any
 
 from msgspec.structs import astuple
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
 from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names
 from weaklink.harness.report.text.coverage_table import (

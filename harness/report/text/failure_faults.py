@@ -9,6 +9,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.checker.interface import Anomaly, CheckResult, LogExcerpt, Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.formatting import (
     format_time,
@@ -17,8 +19,6 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult, LogExcerpt, Verdict
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.fault_table import format_evidence

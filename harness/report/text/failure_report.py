@@ -16,6 +16,8 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta, Struct, ValidationError
 from msgspec.structs import asdict, replace
 
+from weaklink.checker.interface import Anomaly, Verdict, format_log_excerpts
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
@@ -33,9 +35,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH
-from weaklink.harness.interfaces.checker import Anomaly, Verdict, format_log_excerpts
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording

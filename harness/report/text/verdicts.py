@@ -9,9 +9,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly, Verdict
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
-from weaklink.harness.interfaces.checker import Anomaly, Verdict
 from weaklink.harness.report.text.warnings import (
     INVARIANTS_CHECK,
     NODE_REPORT_CHECKS,

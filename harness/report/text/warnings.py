@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
@@ -17,7 +18,6 @@ from weaklink.harness.history.formatting import READ_OPS
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo

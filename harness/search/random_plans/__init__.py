@@ -30,11 +30,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import flatten_options
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.performance import LIMITS_CHECK

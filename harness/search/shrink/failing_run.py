@@ -8,12 +8,12 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.findings import find_crash_time
 from weaklink.harness.analysis.ledger import find_workload_start
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
-from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.interfaces.findings import find_crash_time
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.random_plans.features import list_spellings
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults, get_targets

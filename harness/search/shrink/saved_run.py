@@ -16,6 +16,8 @@ from msgspec import Struct, convert
 from msgspec.json import decode
 from msgspec.structs import replace
 
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
@@ -30,9 +32,7 @@ from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import refresh_index

@@ -15,9 +15,9 @@ from xml.etree import ElementTree as xml
 import pytest
 
 import weaklink
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.cli.main import main
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.accepted_file import load_accepted

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from weaklink import plugin
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.stats import StatsChecker
 from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.cli.main import main
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.pytest_plugin import WeaklinkFixture
 
 GAP = Gap(GapCode.RECOVERY_NOT_CHECKED, "the cellar was dark", "Bring a lamp.")

@@ -14,6 +14,7 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.base.durations import HOUR
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import load_plan
@@ -21,7 +22,6 @@ from weaklink.harness.drivers.live.capture import assembly
 from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, CaptureManifest
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver import DriverConfig, DriverResult
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.recording.focus import choose_watched_focus

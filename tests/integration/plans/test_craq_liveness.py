@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

@@ -7,6 +7,9 @@ from typing import Any
 
 import pytest
 
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
@@ -16,9 +19,6 @@ from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F, Op
-from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

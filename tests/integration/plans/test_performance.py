@@ -12,6 +12,7 @@ import pytest
 import weaklink
 from tests.support.oracles.performance import PerformanceOracle
 from tests.support.seeds import Seeds
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.analysis.performance import ThroughputBasis
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
@@ -21,7 +22,6 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.check.run_performance import find_basis
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.results.matrix_record import MatrixRun
 from weaklink.harness.results.run_result import RunResult

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.interfaces.state_machine import Effect
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -14,10 +14,10 @@ from tests.support.oracles.recipe_proofs import LockRules
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import list_variant_params
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_loader import list_plans_in
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

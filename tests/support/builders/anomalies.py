@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly, DependencyEdge
 from weaklink.harness.base.durations import MS, SECOND, US
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
-from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge
 
 
 class AnomalyBuilder:

@@ -8,10 +8,10 @@ from typing import Any
 from tests.support.fakes.generator_runner import Responder, run_generator
 from tests.support.options import build_workload
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.workloads import REGISTRY
 
 NODES = ("n1", "n2", "n3")

@@ -9,10 +9,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.lookup import build_workload_checker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
-from weaklink.harness.interfaces.checker import CheckResult
 
 
 def simulate_requests(

@@ -10,9 +10,9 @@ from tests.support.oracles import isolation_levels, session_guarantees
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Anomaly
 from weaklink.checker.transactions.isolation_levels import LEVELS
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly
 
 LEVEL_NAMES = [*(level.name for level in LEVELS), "linearizable keys"]
 

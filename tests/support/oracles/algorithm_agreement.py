@@ -17,6 +17,7 @@ from tests.support.oracles import linearizability
 from tests.support.oracles.linearizability import are_ops_linearizable
 from weaklink import LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation, as_op_table, take_prefix
@@ -44,7 +45,6 @@ from weaklink.checker.models.collections import StackModel
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import Verdict
 
 MAX_TABLE_SIZE = 50, 500  # States and entries. Larger tables skip the compiled search.
 

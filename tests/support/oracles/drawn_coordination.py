@@ -16,8 +16,8 @@ from typing import Any, Protocol
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly
 
 ZXID = r"(\d+(?::\d+)?)"
 

@@ -22,7 +22,7 @@ from itertools import combinations
 from math import inf
 from typing import Any, NamedTuple
 
-from weaklink.harness.interfaces.checker import DependencyEdge
+from weaklink.checker.interface import DependencyEdge
 
 Fact = Callable[[Any], bool]  # About the state in which an operation took effect.
 _Outcome = tuple[bool | None, frozenset[Any]]

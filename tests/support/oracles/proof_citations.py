@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 import networkx as nx
 
+from weaklink.checker.interface import Anomaly, MicroOpCitation, ProofStatement
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, MicroOpCitation, ProofStatement
 
 
 class CitedMicroOp(NamedTuple):

@@ -26,8 +26,8 @@ import networkx as nx
 
 from tests.support.oracles.session_guarantees import GUARANTEES
 from tests.support.oracles.transaction_orders import HIDDEN, DrawnTxn, MicroOp, has_valid_order
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.plots.transaction_layout import (
     Point,
     TransactionRow,

@@ -8,6 +8,7 @@ from typing import Any
 
 from tests.support.oracles.isolation_levels import OracleTransaction, is_valid_schedule
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
@@ -25,7 +26,6 @@ from weaklink.checker.transactions.isolation_levels import (
 )
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadsFrom
 from weaklink.checker.transactions.solver import LevelResult, check_level
-from weaklink.harness.interfaces.checker import Verdict
 
 OBSERVED_EDGE_KINDS = {"wr", "session", "time"}
 TxnEvent = tuple[int, int]  # (transaction, 0 for its start or 1 for its commit)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
+from weaklink.checker.interface import DependencyEdge
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import DependencyEdge
 
 
 def verify_arrows(

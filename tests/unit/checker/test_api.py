@@ -10,9 +10,9 @@ import pytest
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink import CounterModel, History, KvModel, RegisterModel, UniqueIdsModel, check
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Verdict
 
 
 def write_read_history() -> History:

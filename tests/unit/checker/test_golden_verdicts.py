@@ -32,10 +32,10 @@ from tests.support.suites_plugin import NIGHT_ONLY
 from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, LinearizabilityChecker, TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.zookeeper.order_search import check_by_search
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.results.history_loader import load
 from weaklink.harness.results.signature import FailureSignature
 

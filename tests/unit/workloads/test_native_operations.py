@@ -12,12 +12,12 @@ from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import build_workload
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.report.text.warnings import warn_duplicate_deliveries
 from weaklink.workloads import REGISTRY

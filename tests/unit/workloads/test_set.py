@@ -11,11 +11,11 @@ import pytest
 from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import build_workload
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke, observation, ok
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver import REPLICAS_SETTLED
 from weaklink.workloads.set import build_set_workload
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.integration.live.test_stock_databases import run
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 
 pytestmark = pytest.mark.real
 

@@ -13,10 +13,10 @@ import weaklink
 from apps.tests.support.sweep_runs import list_outcomes
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.apps.codes import AppGapCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
-from weaklink.harness.interfaces.gaps import GapCode
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 

@@ -8,9 +8,9 @@ import pytest
 
 from tests.support.suites_plugin import list_variant_params
 from weaklink.apps.codes import AppFindingCode
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build import build
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -18,12 +18,12 @@ import weaklink
 from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.observed_steps import get_steps
 from weaklink.apps.sweep import request_cases, sweep_cases
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.build import build
 from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import ExecutorConfig
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage

@@ -13,7 +13,7 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from apps.tests.support.generators.order_store import AUDITS, NEVER, WORKLOAD_END, Request, Scenario
-from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.checker.interface import CheckResult
 
 VALID = "valid"
 _MISSING = "property-items-missing"

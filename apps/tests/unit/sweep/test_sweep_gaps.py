@@ -15,7 +15,7 @@ from weaklink.apps.intercept.steps import Step, StepEffect, StepEvent, StepFault
 from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.apps.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage, find_sweep_gaps
 from weaklink.apps.sweep.sweep_cases import PlacedFault, SweepCase, SweepStatus
-from weaklink.harness.interfaces.gaps import Gap, GapCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 
 WRITE = Step("api", "db", "SET user:ann")
 CASE = SweepCase((PlacedFault(StepFault(WRITE, StepEffect.CRASH_BEFORE), "", 0),), 0)

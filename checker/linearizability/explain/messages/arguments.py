@@ -9,12 +9,14 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 
+from weaklink.checker.interface import name_operations
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.messages import counters_and_lists, generic, queues
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
 from weaklink.checker.linearizability.monitors import append_only, sets, versioned
 from weaklink.checker.models.base import READ_OPS, UNKNOWN
 from weaklink.checker.models.register import get_version, is_pair
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import (
     REMOVAL_OPS,
     format_value,
@@ -23,8 +25,6 @@ from weaklink.harness.history.formatting import (
     pluralize,
 )
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.checker import name_operations
-from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_PERIODS = 6  # In the argument that a collection was never empty.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
+from weaklink.checker.interface import DependencyEdge, name_operations
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.cells import CellObservation, CellWrite
 from weaklink.checker.linearizability.explain.cycle import (
@@ -17,7 +18,6 @@ from weaklink.checker.linearizability.explain.cycle import (
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import DependencyEdge, name_operations
 
 MIN_MERGED_STEPS = 3  # A shorter chain of compare-and-sets has an arrow for each.
 

@@ -25,10 +25,10 @@ from weaklink.checker.linearizability.monitors.counter_bounds import (
     TOO_HIGH,
     TOO_LOW,
 )
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.findings import FindingCode
 
 
 def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | None:

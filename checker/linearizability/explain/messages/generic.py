@@ -26,10 +26,10 @@ from weaklink.checker.linearizability.explain.messages.phrases import HeadlineCo
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, step_ignoring_result
 from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.findings import FindingCode
 
 NO_ORDER_SUFFIX = ", which no order of the operations allows"
 MAX_LISTED_STATES = 6  # Per message.

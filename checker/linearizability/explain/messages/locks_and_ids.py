@@ -11,9 +11,9 @@ from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
 from weaklink.checker.models.lock import get_fencing_token
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.findings import FindingCode
 
 MUTEX_MODEL_NAMES = ("mutex", "owner-mutex", "reentrant-mutex")
 MODEL_NAMES = (*MUTEX_MODEL_NAMES, "fenced-lock", "leased-lock", "semaphore", "unique-ids")

@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.interface import name_operations
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.cells import ElementCells, RegisterCells
 from weaklink.checker.linearizability.explain.counterexample import (
@@ -15,11 +16,10 @@ from weaklink.checker.linearizability.explain.counterexample import (
 from weaklink.checker.linearizability.explain.cycle import SourceIndex
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import name_operations
-from weaklink.harness.interfaces.findings import FindingCode
 
 _ORIGIN_CODES = (
     FindingCode.UNWRITTEN_VALUE,

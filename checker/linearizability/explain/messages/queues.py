@@ -17,10 +17,10 @@ from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
 from weaklink.checker.linearizability.monitors.collections import TAKEN_TWICE, CollectionViolation
 from weaklink.checker.linearizability.monitors.element_intervals import NOT_EMPTY
 from weaklink.checker.models.base import UNKNOWN
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.findings import FindingCode
 
 COLLECTION_NOUNS = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
 PAST_PARTICIPLES = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted"}

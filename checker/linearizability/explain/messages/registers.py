@@ -22,11 +22,11 @@ from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.monitors.register import RegisterConflict
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
 from weaklink.checker.models.kv import STRING_MODEL_NAMES
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.findings import FindingCode
 
 REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
 MODEL_NAMES = ("register", "cas-register", "kv", *STRING_MODEL_NAMES)

@@ -23,10 +23,10 @@ from weaklink.checker.linearizability.monitors.sets import (
 )
 from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.collections import element_keys
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.findings import FindingCode
 
 
 def format_headline(context: HeadlineContext) -> str | None:

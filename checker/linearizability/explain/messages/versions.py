@@ -18,9 +18,9 @@ from weaklink.checker.linearizability.monitors.versioned import (
 )
 from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.register import get_version
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.findings import FindingCode
 
 _CODE_BY_KIND = {
     INVALID_RESPONSE: FindingCode.WRONG_VERSION,

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
@@ -40,7 +41,6 @@ from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.gaps import Gap
 from weaklink.harness.interfaces.state_machine import find_diverged_nodes
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import (

@@ -10,12 +10,12 @@ from traceback import walk_tb
 from types import FrameType
 from typing import Any, TypeVar
 
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 
 T = TypeVar("T")
 

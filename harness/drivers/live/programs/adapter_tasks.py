@@ -11,9 +11,9 @@ import traceback
 from collections.abc import Generator, Iterator
 from typing import Any
 
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.errors import describe_exception, is_internal_name
 from weaklink.harness.drivers.live.programs.adapter_calls import is_in_library
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 
 
 class AdapterTaskMonitor:

@@ -24,6 +24,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.replica_lag import QUIET_PERIOD
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
@@ -75,7 +76,6 @@ from weaklink.harness.interfaces.external_system import (
     SupportsStartHook,
     fetch_state,
 )
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.nemesis.actions import (
     CLIENTS,

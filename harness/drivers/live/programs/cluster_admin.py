@@ -22,6 +22,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import redact
@@ -42,7 +43,6 @@ from weaklink.harness.interfaces.external_system import (
     SupportsStartHook,
     format_client_error,
 )
-from weaklink.harness.interfaces.gaps import Gap, GapCode
 from weaklink.nemesis.actions import (
     ADD_NODE,
     MAINTENANCE,

@@ -22,10 +22,10 @@ from tests.integration.verdicts.sabotage.cases import (
     run_subject,
 )
 from tests.integration.verdicts.sabotage.stores import BankStore, QueueStore, Store
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.op import Op, fail, ok
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.workloads import IMPORT_PATHS
 
 # Patterns of `workload/operation/defect/onset`, and why the workload's results stay correct.

@@ -19,11 +19,11 @@ from weaklink.checker.base.budget import (
     memory_limit_reached,
     resume_budget,
 )
+from weaklink.checker.interface import CheckBudget
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.cli import main
-from weaklink.harness.interfaces.checker import CheckBudget
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.results.history_loader import load
 
 

@@ -27,8 +27,7 @@ from weaklink.checker.base.budget import (
     run_within_limits,
 )
 from weaklink.checker.base.limited_check import describe_omissions, explain_verdict, reach_verdict
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.checker import (
+from weaklink.checker.interface import (
     CheckBudget,
     CheckResult,
     CheckStages,
@@ -37,7 +36,8 @@ from weaklink.harness.interfaces.checker import (
     Verdict,
     iter_check_stages,
 )
-from weaklink.harness.interfaces.findings import FindingCode
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.harness.base.durations import SECOND
 
 UNEXPLAINED = CheckResult(Verdict.INVALID, "stale", omitted=(Detail.COUNTEREXAMPLE,))
 

@@ -7,8 +7,8 @@ from typing import Any
 from tests.support.builders.histories import build_history, history_from_rows, ok_op, pending_op
 from weaklink import BoundedStalenessChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.base.durations import MS
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 
 def check_staleness(*rows: list[Any], bound: float | None = None, **options: Any) -> CheckResult:

@@ -13,7 +13,7 @@ from tests.support.oracles.bounded_staleness import (
 from tests.support.seeds import Seeds
 from weaklink import BoundedStalenessChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 
 
 @pytest.mark.parametrize("kind", ["register", "cas-register", "list", "counter"])

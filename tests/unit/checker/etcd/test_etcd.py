@@ -29,10 +29,10 @@ from tests.support.paths import ROOT
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.etcd.checker import check_report
 from weaklink.checker.etcd.violation import HEADLINES
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.cli.main import main
 from weaklink.harness.importers.etcd_report import EtcdReport, ReportLocation, open_report
-from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 SAMPLE_REPORT = ROOT / "docs" / "examples" / "etcd-report"
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"

@@ -26,9 +26,9 @@ from weaklink import (
     check,
 )
 from weaklink.checker.base.budget import TimeBudget, UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Verdict
 
 CAS_MISMATCH = {"error": "precondition-failed"}
 

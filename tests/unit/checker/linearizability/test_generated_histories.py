@@ -24,8 +24,8 @@ from tests.support.oracles.register_certificate import verify_certificate
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, LinearizabilityChecker, RegisterModel, check
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.harness.history.op import INFO, OK
-from weaklink.harness.interfaces.checker import Verdict
 
 
 def all_shapes() -> list[Shape]:

@@ -17,11 +17,11 @@ from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability.test_checker import hard_history
 from weaklink import MODELS, CasRegisterModel, KvModel, LinearizabilityChecker, check
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.linearizability import online
 from weaklink.checker.linearizability.online import OnlineLinearizabilityChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, INVOKE, Op
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 STALE_ROWS = [
     *ok_op(0, 1, 0, "write", 1, key=1),

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
+from weaklink.checker.interface import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.interfaces.checker import Verdict
 
 MODEL_NAMES = ("register", "cas-register", "kv-append", "mutex", "append-list", "counter", "kv")
 

@@ -13,8 +13,8 @@ from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.support.fakes import reference_objects
 from tests.support.seeds import Seeds
 from weaklink import MODELS, MultiRegisterModel, check
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.harness.interfaces.checker import Verdict
 
 
 class NoMutationRandom(random.Random):

@@ -14,13 +14,13 @@ import pytest
 from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.support.paths import ROOT
 from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, Model, check
+from weaklink.checker.interface import Verdict
 from weaklink.checker.lookup import jepsen_workload_names
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli import main
 from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.history.history import dump_jsonl
 from weaklink.harness.history.op import fail, invoke, ok as answer
-from weaklink.harness.interfaces.checker import Verdict
 
 DOCS_DIR = ROOT / "docs"
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.builders.histories import build_history, ok_op, pending_op
 from weaklink import UNKNOWN, FifoQueueModel, PriorityQueueModel, SetModel, StackModel, check
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 
 EMPTY: Any = None
 

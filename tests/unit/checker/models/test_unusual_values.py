@@ -10,7 +10,7 @@ import pytest
 from tests.support.builders.histories import build_history
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 
 TXN = [["r", "x", None], ["w", "y", 1]]
 SCALARS = [None, True, 0, -1, 2, 10**30, 1.5, float("nan"), float("inf"), "", "x"]

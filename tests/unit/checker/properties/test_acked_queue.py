@@ -12,9 +12,9 @@ import pytest
 from tests.support.builders.histories import MS, build_history, keyed_op, pending_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.properties.acked_queue import AckedQueueChecker
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import CheckResult
 
 REDELIVERY_MS = 100
 

@@ -16,10 +16,10 @@ from tests.unit.checker.properties.test_jepsen_differential import (
     random_subset_reader,
 )
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Anomaly, name_operations
 from weaklink.checker.lookup import build_workload_checker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Anomaly, name_operations
 
 Row = tuple[int, str, Any, Any]  # The process, the operation, its argument and its result.
 

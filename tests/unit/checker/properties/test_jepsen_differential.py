@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.properties.bank import BankChecker
 from weaklink.checker.properties.counter import CounterBoundsChecker
 from weaklink.checker.properties.isolation_anomalies import (
@@ -25,7 +26,6 @@ from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueue
 from weaklink.checker.properties.sets import SetChecker, SetFullChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.findings import Finding
 
 CASE_COUNT = 150
 

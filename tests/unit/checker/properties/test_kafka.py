@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from tests.support.seeds import Seeds
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.properties.kafka import KafkaChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.interfaces.findings import Finding
 
 
 class UnlimitedBudget:

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from tests.unit.checker.properties.test_verdicts import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.properties.maelstrom import (
     BroadcastChecker,
     EchoChecker,
@@ -16,7 +17,6 @@ from weaklink.checker.properties.maelstrom import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
-from weaklink.harness.interfaces.checker import CheckResult
 
 
 def check_ops(checker: Any, *ops: tuple[Op, Any]) -> CheckResult:

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.lookup import jepsen_workload_names
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.properties import WORKLOAD_CHECKERS
 from weaklink.checker.selection import build_checker
 from weaklink.harness.cli.commands.check import parse_check_options
-from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.results.history_loader import load
 
 VALID = "valid"

@@ -11,10 +11,10 @@ from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from tests.support.seeds import Seeds
 from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.checker.run.limits import LimitChecker
 from weaklink.harness.analysis.outages import Outage, longest_outage
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 from weaklink.harness.interfaces.performance import PerformanceLimit
 
 

@@ -12,10 +12,10 @@ from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.etcd.unique_revisions import UniqueRevisionChecker
+from weaklink.checker.interface import Verdict
 from weaklink.checker.run.backup_restore import RestoreAwareChecker, split_at_restores
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Verdict
 
 
 def nemesis_step(start: float, end: float, f: str) -> list[Any]:

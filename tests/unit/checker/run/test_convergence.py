@@ -9,9 +9,9 @@ import pytest
 from tests.support.builders.histories import history_from_rows, ok_op
 from weaklink import ConvergenceChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 
 
 def run_checker(checker: Checker, history: History) -> CheckResult:

@@ -10,10 +10,10 @@ import yaml
 from tests.support.builders.episodes import episode_rows, fault_rows
 from tests.support.builders.histories import build_history, fault_op, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.checker.run.coverage import CoverageChecker, CoverageDemands
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
-from weaklink.harness.interfaces.gaps import GapCode
 
 TIMED = CoverageDemands(min_ok_ops=1, service=True, all_faults=True)
 EPISODES = CoverageDemands(service=True, all_faults=True, all_episodes=True)

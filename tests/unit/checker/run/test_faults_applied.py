@@ -9,8 +9,8 @@ import pytest
 from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from weaklink import FaultsAppliedChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 

@@ -11,8 +11,8 @@ import pytest
 from tests.support.builders.histories import MS, build_history, fault_op, keyed_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.run.lost_writes import LostWritesChecker
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 END = 1000
 # By the operation that starts a fault: the one that ends it, and the evidence of the start.

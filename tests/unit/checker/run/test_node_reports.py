@@ -7,13 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import default_budget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.run import node_reports
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.cli.commands.check import check_files, parse_check_options
 from weaklink.harness.cli.summary import format_uncovered_assertions
 from weaklink.harness.history.history import COLUMNAR_MIN_BYTES, History, encode_jsonl_line
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke, observation, ok
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.results.run_result import compare_with_expected, failure_signatures
 from weaklink.nemesis.actions import Role
 from weaklink.nemesis.runtime.actions import RoleTracker

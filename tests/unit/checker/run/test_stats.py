@@ -7,8 +7,8 @@ from typing import Any
 from tests.support.builders.histories import build_history, ok_op
 from weaklink import AvailabilityChecker, StatsChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 
 
 def run_checker(checker: Checker, history: History) -> CheckResult:

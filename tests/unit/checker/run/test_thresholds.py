@@ -12,9 +12,9 @@ from tests.support.builders.episodes import stage_row
 from tests.support.builders.histories import build_history, ok_op
 from weaklink import CasRegisterModel, LinearizabilityChecker, ThresholdChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker, CheckResult, Verdict
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.plan.schema import Thresholds
 

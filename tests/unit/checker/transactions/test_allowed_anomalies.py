@@ -11,10 +11,10 @@ import pytest
 from tests.support.builders.transactions import list_txn, parse_micro_ops, txn_history
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.transactions import allowed_anomalies
 from weaklink.checker.transactions.checker import TransactionChecker
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL
-from weaklink.harness.interfaces.checker import CheckResult
 
 # Scripts are phases separated by ";". The transactions of a phase, separated by "|", are
 # concurrent, and "!" marks one that aborts. "^" stands for the elements that the list had before.

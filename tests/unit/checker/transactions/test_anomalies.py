@@ -10,8 +10,8 @@ from tests.support.builders.histories import build_history, fault_op, history_fr
 from tests.support.builders.transactions import list_txn, txn_history
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 
 def check_history(history: History, **options: Any) -> CheckResult:

@@ -20,7 +20,9 @@ from tests.support.oracles.isolation_levels import OracleTransaction, to_history
 from tests.support.seeds import Seeds
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.transactions.isolation_levels import (
     LEVELS,
     PREFIX,
@@ -28,8 +30,6 @@ from weaklink.checker.transactions.isolation_levels import (
     SNAPSHOT,
     STRICT_SERIALIZABLE,
 )
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 
 SCHEDULED_LEVELS = [
     level for level in LEVELS if level.isolation in (SERIALIZABLE, SNAPSHOT, PREFIX)

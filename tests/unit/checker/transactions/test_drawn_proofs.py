@@ -20,10 +20,10 @@ from tests.support.oracles.transaction_orders import DrawnTxn, MicroOp, has_vali
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_known_anomalies import parse_sessions
+from weaklink.checker.interface import Anomaly
 from weaklink.checker.transactions import cycle_reduction, proof_statements
 from weaklink.checker.transactions.isolation_levels import LEVELS, REPEATABLE_READ
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.broken_rules import get_broken_rule
 from weaklink.harness.report.proof_steps import get_cycle
 from weaklink.harness.report.swimlanes import index_calls

@@ -12,11 +12,11 @@ from tests.support.oracles.transaction_proofs import check_and_verify
 from tests.support.paths import ROOT
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.interface import Verdict
 from weaklink.checker.transactions.isolation_levels import LEVELS, IsolationLevel
 from weaklink.checker.transactions.micro_ops import parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.checker.transactions.solver import check_level
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.results.history_loader import load
 
 RECORDED_DIR = ROOT.parent / "shared/histories/txn"

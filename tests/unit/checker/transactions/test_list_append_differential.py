@@ -18,6 +18,7 @@ from tests.support.oracles.transaction_proofs import ListProofVerifier
 from tests.support.seeds import Seeds
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.transactions.isolation_levels import (
     LEVELS,
     NO_ORDER,
@@ -32,7 +33,6 @@ from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.checker.transactions.solver import check_all_levels, check_level
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 TINY_PROFILE = TxnClientProfile(processes=3, keys=2, max_txn_length=3, loss_probability=0.15)
 

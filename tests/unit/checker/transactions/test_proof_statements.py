@@ -14,9 +14,9 @@ from tests.support.oracles.proof_citations import CitationVerifier
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
+from weaklink.checker.interface import Anomaly
 from weaklink.checker.transactions.checker import ALLOWABLE_ANOMALIES
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly
 
 LEVELS = ("strict serializable", "serializable", "strong session si", "si,linearizable-keys")
 

@@ -14,13 +14,13 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import IsolationLevel
 from weaklink.checker.transactions.reads_from import ReadsFrom
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.results.history_loader import load
 
 RECORDED_HISTORY = ROOT.parent / "shared/histories/txn/cockroach-or-galera-si-only-2.jsonl"

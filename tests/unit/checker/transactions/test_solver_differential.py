@@ -16,6 +16,8 @@ from tests.support.oracles.isolation_levels import OracleTransaction, to_reads_f
 from tests.support.oracles.transaction_proofs import RegisterProofVerifier, check_and_verify
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import (
     LEVELS,
@@ -24,8 +26,6 @@ from weaklink.checker.transactions.isolation_levels import (
     parse_level,
 )
 from weaklink.checker.transactions.solver import check_all_levels, check_level
-from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 SEEDS_NEEDING_SEARCH = (173, 489, 567, 1430, 3479)  # Only a search decides these histories.
 

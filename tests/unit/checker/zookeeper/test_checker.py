@@ -13,11 +13,11 @@ from tests.support.builders.histories import build_history, ok_op
 from tests.support.fakes.zookeeper_ensemble import NODES, FakeZkEnsemble
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 
 ALL_RULES = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
 

@@ -23,10 +23,10 @@ from tests.support.oracles.zookeeper_proofs import ValueOrderRules, ZooKeeperRul
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.violation import MAX_PLOTTED_VIOLATIONS
+from weaklink.checker.interface import Anomaly, CheckResult
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 CODES_BY_BUG = {

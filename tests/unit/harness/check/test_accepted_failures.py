@@ -6,14 +6,14 @@ from itertools import product
 
 import pytest
 
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.check.accepted_failures import (
     list_new_signatures,
     mark_accepted_checks,
     put_new_finding_first,
 )
 from weaklink.harness.check.run_summary import run_signature
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import (
     CheckOutcome,

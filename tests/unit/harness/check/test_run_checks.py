@@ -6,9 +6,9 @@ import pytest
 
 from tests.support.builders.histories import build_history, fault_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.check.run_checks import checkers_for_partial_run
-from weaklink.harness.interfaces.checker import Verdict
 
 
 @pytest.mark.parametrize(("required", "verdict"), [(True, Verdict.UNKNOWN), (False, Verdict.VALID)])

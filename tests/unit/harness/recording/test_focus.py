@@ -3,11 +3,11 @@
 import pytest
 
 from tests.support.builders.anomalies import AnomalyBuilder
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.recording.focus import choose_focus, choose_watched_focus, is_in_windows
 
 

@@ -12,8 +12,8 @@ from tests.support.builders.anomalies import (
     six_op_cycle_example,
     stale_read_example,
 )
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly
 
 
 @pytest.fixture

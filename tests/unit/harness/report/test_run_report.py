@@ -21,12 +21,12 @@ from tests.support.builders.anomalies import (
 )
 from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Anomaly, CheckResult, Verdict
 from weaklink.harness import report
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
-from weaklink.harness.interfaces.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.reported_run import ReportedRun

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.results.run_result import (
     CheckOutcome,
     compare_with_expected,

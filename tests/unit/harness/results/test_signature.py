@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.interfaces.findings import Finding
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.results.signature import FailureSignature, normalize_message
 
 

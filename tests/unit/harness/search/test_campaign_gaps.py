@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.run.stats import StatsChecker
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import RunResult, compare_with_expected
 from weaklink.harness.search.campaign_gaps import (

@@ -9,11 +9,11 @@ import pytest
 from tests.support.builders.histories import build_history
 from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.nemesis.actions import StallThreads, StopStalls
 
 

@@ -11,9 +11,9 @@ from tests.support.builders.raft_network import RaftTestCluster, state_digests
 from tests.support.random_faults import DEFAULT_FAULT_KINDS, register_op_factory, run_stress_test
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, check
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.state_machine import ReportState
 from weaklink.harness.interfaces.system import System
 from weaklink.systems.raft.kv_state_machine import KvGet, KvResult

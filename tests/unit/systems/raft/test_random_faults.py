@@ -8,9 +8,9 @@ from tests.support.oracles.register_log_replay import find_log_mismatches
 from tests.support.random_faults import StressRun, register_op_factory, run_stress_test
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, check
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.build.components import build_system
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver import SystemSpec
 
 CLUSTER_SIZES = (3, 3, 5, 4, 2, 1)

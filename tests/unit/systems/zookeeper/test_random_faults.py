@@ -15,13 +15,13 @@ from tests.support.random_faults import StressRun, register_op_factory, run_stre
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, RegisterModel, check
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Verdict
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.build.components import build_system
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, WATCH, Op, invoke
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import Action, ClusterView, DropLinks

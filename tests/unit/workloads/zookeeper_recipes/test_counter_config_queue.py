@@ -14,10 +14,10 @@ from tests.support.fakes.zookeeper_server import FakeZkSimulation
 from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.herd_effect import max_request_count
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.config_update import config

@@ -10,11 +10,11 @@ from bench.bugs.zookeeper_recipes import VARIANTS
 from tests.support.fakes.recipe_runner import run_recipe
 from tests.support.options import build_workload, invalid_paths
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.zookeeper.recipes.herd_effect import expected_message_count
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.results.run_result import CheckOutcome
 from weaklink.workloads.zookeeper_recipes.lock import HerdOptions, herd
 

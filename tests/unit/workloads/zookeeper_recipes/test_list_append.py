@@ -13,8 +13,8 @@ from tests.support.fakes.recipe_runner import drop_randomly, run_recipe
 from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.history.op import OK
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.workload import CORRECT, SAFETY, Workload
 from weaklink.workloads.zookeeper_recipes.counter import counter
 from weaklink.workloads.zookeeper_recipes.list_append import list_append

@@ -13,10 +13,10 @@ from tests.support.fakes.zookeeper_server import FakeZkSimulation
 from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op, fail, invoke, observation
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.state_machine import CompleteOp
 from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads.zookeeper_recipes.critical_section import (

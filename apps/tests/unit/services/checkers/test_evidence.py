@@ -10,9 +10,9 @@ from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.unit.checker.run.test_faults_applied import partition_events
 from tests.unit.checker.run.test_thresholds import failed_op, run_checker
 from tests.unit.nemesis.recorded.test_intervals import nemesis_op
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.check.recheck import build_recheck_checkers
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.plan.schema import Plan, dump_plan
 
 ORDER = {"post": "/orders", "json": {"id": "{unique}"}}

@@ -13,7 +13,7 @@ from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.harness.interfaces.checker import CheckResult
+from weaklink.checker.interface import CheckResult
 
 KILL_MS = 3000
 RESTART_MS = 4000

@@ -14,8 +14,8 @@ from weaklink.apps.services.checkers.availability import ApplicationAvailability
 from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.checker import CheckResult
 
 EXPIRED = {"session_expired": True}
 HANDLED = {"is_error_handled": True}

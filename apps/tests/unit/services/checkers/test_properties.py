@@ -15,11 +15,11 @@ from weaklink.apps.services.checkers.properties import PropertyChecker
 from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.properties.syntax import QueryProperty, parse_properties
 from weaklink.checker.base.budget import default_budget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.report.plots.anomaly import compute_time_window
 from weaklink.harness.results.run_result import compare_with_expected
 

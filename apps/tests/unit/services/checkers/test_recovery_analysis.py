@@ -11,7 +11,7 @@ from tests.support.builders.histories import build_history, fault_op, ok_op
 from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
+from weaklink.checker.interface import CheckResult, Verdict
 
 NODES = ("n1", "n2", "n3")
 # Node n2 is killed, n2 restarts, the run ends.

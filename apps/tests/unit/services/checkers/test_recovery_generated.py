@@ -13,8 +13,8 @@ from tests.support.seeds import Seeds
 from weaklink.apps.services.checkers.attempts import ClientPlacement
 from weaklink.apps.services.checkers.availability import ApplicationAvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.checker import CheckResult
 
 NODES = ("n1", "n2", "n3")
 OUTAGE_ERRORS = ("timeout", "status-401", "status-403", "status-429", "status-500", "unavailable")

@@ -13,9 +13,9 @@ from tests.unit.checker.run.test_faults_applied import partition_events
 from tests.unit.checker.run.test_thresholds import failed_op
 from tests.unit.harness.report.text.test_evidence import check_setting_is_listed
 from weaklink.apps.plan_sections import ApplicationSection
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.report.text.evidence import collect_evidence

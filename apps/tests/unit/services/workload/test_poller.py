@@ -20,12 +20,12 @@ from weaklink.apps.services.properties.watch_periods import apply_default_period
 from weaklink.apps.services.workload.http_query import QueryError
 from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.checker.base.budget import default_budget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
-from weaklink.harness.interfaces.checker import CheckResult
 
 ERROR = ConnectionError("refused")
 DECLARED = QueryError("busy", QueryFailure.DECLARED)

@@ -25,10 +25,10 @@ from weaklink.apps.services.workload.login import SessionKeeper
 from weaklink.apps.services.workload.poller import PropertyPoller
 from weaklink.apps.services.workload.queries import send_query
 from weaklink.checker.base.budget import default_budget
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult
 
 # Returns a body or a whole response, given the request's URL and the stored IDs.
 Server = Callable[[httpx.URL, list[int]], Any]

@@ -20,8 +20,8 @@ from weaklink.checker.linearizability.dispatch.scheduler import KeyProgress
 from weaklink.checker.linearizability.dispatch.workers import CheckWorkerPool, distribute_keys
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 
 MEMORY_LIMIT_BYTES = 1 << 30
 

@@ -11,10 +11,10 @@ from tests.support.generators import unique_collections
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
+from weaklink.checker.interface import Anomaly, Verdict
 from weaklink.checker.linearizability.explain.messages.stories import CYCLE_NOTE
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
-from weaklink.harness.interfaces.checker import Anomaly, Verdict
 
 
 def find_anomalies(name: str, histories: Iterable[History]) -> Iterator[tuple[History, Anomaly]]:

@@ -12,7 +12,7 @@ from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, KvModel, check
-from weaklink.harness.interfaces.checker import Verdict
+from weaklink.checker.interface import Verdict
 
 
 def cause_or_verdict(*rows: list[Any]) -> str:

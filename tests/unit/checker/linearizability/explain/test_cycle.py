@@ -19,6 +19,7 @@ from tests.support.oracles.drawn_cycles import SPECIFICATIONS, DrawnOp, find_fla
 from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Anomaly, DependencyEdge
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.cells import select_cell_view
@@ -27,7 +28,6 @@ from weaklink.checker.linearizability.initial_state import initial_value_hints
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.checker.properties.sets import SetChecker, SetFullChecker
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 REGISTER = SPECIFICATIONS["register"]

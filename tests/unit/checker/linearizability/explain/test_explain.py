@@ -13,10 +13,10 @@ from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, UNKNOWN, CasRegisterModel, KvAppendModel, MutexModel, check
+from weaklink.checker.interface import Anomaly, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Anomaly, Verdict
 from weaklink.nemesis.recorded.intervals import find_epoch_intervals
 
 

@@ -8,12 +8,12 @@ import pytest
 
 from tests.support.builders.histories import build_history, fault_op, keyed_op, ok_op, pending_op
 from weaklink.checker.base.budget import default_budget
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.lookup import resolve_model
 from weaklink.checker.properties import WORKLOAD_CHECKERS
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected, format_headline
 
 

@@ -14,6 +14,7 @@ from tests.support.paths import DATA
 from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, CasRegisterModel, KvAppendModel, MutexModel, RegisterModel, check
+from weaklink.checker.interface import PartialLinearization, Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation
@@ -22,7 +23,6 @@ from weaklink.checker.linearizability.explain.counterexample import make_observe
 from weaklink.checker.linearizability.explain.story import StoryFinder
 from weaklink.checker.models.base import Model
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import PartialLinearization, Verdict
 from weaklink.harness.results.history_loader import load
 
 

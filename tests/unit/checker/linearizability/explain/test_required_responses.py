@@ -25,6 +25,7 @@ from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, LinearizabilityChecker, TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.interface import Anomaly, Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
@@ -34,7 +35,6 @@ from weaklink.checker.properties.queues import UnorderedQueueChecker
 from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.interfaces.checker import Anomaly, Verdict
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.ascii_timeline import _to_ascii, format_timeline

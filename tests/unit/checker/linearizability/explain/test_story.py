@@ -18,9 +18,9 @@ from tests.support.builders.histories import history_from_rows
 from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Anomaly
 from weaklink.checker.linearizability.explain import from_cycle, story
 from weaklink.checker.linearizability.explain.messages.stories import PROOF_ONLY_NOTE
-from weaklink.harness.interfaces.checker import Anomaly
 
 
 @pytest.fixture(autouse=True)

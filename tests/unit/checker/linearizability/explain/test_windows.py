@@ -14,6 +14,7 @@ from tests.unit.checker.linearizability.explain.test_minimize import (
 )
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Anomaly
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.linearizability.explain.counterexample import Counterexample
 from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
@@ -23,7 +24,6 @@ from weaklink.checker.linearizability.explain.windows import WindowedFinder
 from weaklink.checker.models.base import UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Anomaly
 
 MODEL = MODELS["cas-register"]()
 

@@ -12,6 +12,7 @@ from tests.support.generators import unique_collections
 from tests.support.oracles.linearizability import are_ops_linearizable
 from tests.support.seeds import Seeds
 from weaklink import UNKNOWN, check
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
 from weaklink.checker.linearizability.monitors import registry
 from weaklink.checker.linearizability.monitors.collections import (
@@ -29,7 +30,6 @@ from weaklink.checker.linearizability.search.lazy_insert import (
     LazyInsertScan,
     lazy_insert_search,
 )
-from weaklink.harness.interfaces.checker import Verdict
 
 MONITORS: dict[str, CollectionMonitor] = {
     "fifo-queue": registry.MONITORS["queue monitor"],

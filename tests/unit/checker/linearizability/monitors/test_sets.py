@@ -15,10 +15,10 @@ from tests.support.oracles.linearizability import are_ops_linearizable
 from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability.monitors.test_collections import find_first_violation
 from weaklink import check
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
 from weaklink.checker.linearizability.monitors import registry, sets
 from weaklink.checker.linearizability.search.common import run_to_completion
-from weaklink.harness.interfaces.checker import Verdict
 
 GROW_ONLY_OPS = ("add", "add", "read", "contains")
 FULL_READ_OPS = ("add", "read", "read")

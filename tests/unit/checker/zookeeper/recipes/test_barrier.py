@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.builders.histories import build_history, fault_op, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.barrier import (
     ENTERED_EARLY,
     LEFT_EARLY,
@@ -15,7 +16,6 @@ from weaklink.checker.zookeeper.recipes.barrier import (
     BarrierProgressChecker,
     DoubleBarrierChecker,
 )
-from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 

@@ -11,6 +11,7 @@ from tests.support.builders.histories import build_history, keyed_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.configuration import (
     CONFIG_MIXED,
     CONFIG_NOT_READY,
@@ -18,7 +19,6 @@ from weaklink.checker.zookeeper.recipes.configuration import (
     UNWRITTEN_CONFIG,
     ConfigRecipeChecker,
 )
-from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 KEY = {"key": 1}

@@ -9,6 +9,7 @@ import pytest
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.counter import (
     COUNTER_DECREASED,
     COUNTER_TOO_HIGH,
@@ -16,7 +17,6 @@ from weaklink.checker.zookeeper.recipes.counter import (
     CounterRecipeChecker,
 )
 from weaklink.checker.zookeeper.recipes.herd_effect import CounterRetryChecker
-from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from tests.support.builders.histories import build_history, fault_op, history_from_rows, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.herd_effect import HerdEffectChecker
 from weaklink.checker.zookeeper.recipes.lock import LockAtomicityChecker, LockProgressChecker
-from weaklink.harness.interfaces.checker import CheckResult
 
 SECOND_MS = 1000
 

@@ -8,13 +8,13 @@ import pytest
 
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.leader_election import (
     LEADER_OUTLIVED_SESSION,
     OLDER_LEADER_ELECTED,
     LeaderElectionChecker,
 )
 from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, TOKEN_NOT_INCREASING
-from weaklink.harness.interfaces.checker import CheckResult
 
 EPOCH_1 = 1 << 32
 

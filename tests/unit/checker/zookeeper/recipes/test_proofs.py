@@ -24,6 +24,7 @@ from tests.support.oracles.drawn_coordination import (
 from tests.support.oracles.stated_facts import find_false_notes
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker
 from weaklink.checker.properties.mutex import MutexChecker
 from weaklink.checker.zookeeper.recipes.barrier import DoubleBarrierChecker
 from weaklink.checker.zookeeper.recipes.configuration import ConfigRecipeChecker
@@ -36,7 +37,6 @@ from weaklink.checker.zookeeper.recipes.lock import (
 )
 from weaklink.checker.zookeeper.recipes.queue import QueueRecipeChecker
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
 

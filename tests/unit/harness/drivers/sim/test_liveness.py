@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.support.seeds import Seeds
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.build.build import assemble_test, load_plan
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from tests.support.builders.recorded_runs import KEYS, SHORT_PLAN, generate_plan, record_plan
 from tests.support.recording_oracle import SimulatorTruth, find_recording_errors
 from tests.support.seeds import Seeds
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import CheckResult
 from weaklink.harness.interfaces.state_machine import Persist, ReportState, Send
 from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan

@@ -15,12 +15,12 @@ from tests.support.builders.anomalies import (
 )
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
+from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import CLIENT_DIED, INFO, NEMESIS, WATCH, Op
-from weaklink.harness.interfaces.checker import CheckResult, LogExcerpt, Verdict
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.recording.builder import MAX_RECORDING_BYTES
 from weaklink.harness.recording.message_log import MessageLogWriter
 from weaklink.harness.recording.recording import MessageOutcome

@@ -21,16 +21,11 @@ from tests.support.figure_geometry import (
     record_figures,
 )
 from tests.support.seeds import Seeds
+from weaklink.checker.interface import Anomaly, ClientPeriod, DependencyEdge, QuotedLogEntry
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK, observation
-from weaklink.harness.interfaces.checker import (
-    Anomaly,
-    ClientPeriod,
-    DependencyEdge,
-    QuotedLogEntry,
-)
-from weaklink.harness.interfaces.findings import FindingCode
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.plots.anomaly import NO_CYCLE_NOTE, plot_anomaly

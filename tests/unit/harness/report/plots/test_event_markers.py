@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly, DependencyEdge
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, OK, Op, observation
-from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report import fault_bands

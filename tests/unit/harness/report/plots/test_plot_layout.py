@@ -9,10 +9,10 @@ from typing import Any
 
 from hypothesis import given, strategies as st
 
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, INFO, invoke, ok
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.plots import latency, timeline
 from weaklink.harness.report.plots.figures import (
     build_time_scale,

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from tests.support.builders.anomalies import AnomalyBuilder
 from tests.support.figure_geometry import find_layout_flaws, record_figures
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.interface import Checker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Checker
 from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.harness.report.anomaly_files import write_anomaly_plots
 from weaklink.harness.report.plots.replicas import (

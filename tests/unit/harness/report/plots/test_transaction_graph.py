@@ -18,9 +18,9 @@ from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_proof_statements import generate_anomalies
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.micro_op_text import list_micro_ops
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.page.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.anomaly import plot_anomaly

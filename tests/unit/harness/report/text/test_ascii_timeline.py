@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Anomaly, DependencyEdge
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.checker import Anomaly, DependencyEdge
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.ascii_timeline import anomaly_to_dict, format_timeline
 

@@ -12,10 +12,10 @@ from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, fault_op
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.summary import format_run_summary
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
 from weaklink.harness.report.text.evidence import collect_evidence, describe_faults

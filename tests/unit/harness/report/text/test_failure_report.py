@@ -13,6 +13,9 @@ from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
 from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
+from weaklink.checker.interface import CheckResult, DependencyEdge, LogExcerpt, Verdict
+from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -22,9 +25,6 @@ from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
-from weaklink.harness.interfaces.checker import CheckResult, DependencyEdge, LogExcerpt, Verdict
-from weaklink.harness.interfaces.findings import Finding, FindingCode
-from weaklink.harness.interfaces.gaps import GapCode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.reported_run import ReportedRun

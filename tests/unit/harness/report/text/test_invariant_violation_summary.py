@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.report.text.verdicts import (
     build_verdict_rows as rows,
     format_heading,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from weaklink.checker.interface import Verdict
 from weaklink.harness.build.describe.plan_info import describe_system
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
 from weaklink.harness.results.run_result import CheckOutcome

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.interfaces.checker import Verdict
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.shrink.explicit_faults import get_targets
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.interfaces.checker import CheckResult
-from weaklink.harness.interfaces.findings import Finding, FindingCode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run

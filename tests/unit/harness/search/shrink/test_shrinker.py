@@ -14,6 +14,7 @@ import yaml
 from msgspec.structs import replace
 
 from bench.bugs.search import run_trial
+from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_plan
@@ -23,7 +24,6 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import run_catching_errors
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
-from weaklink.harness.interfaces.checker import CheckResult, Verdict
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.results.run_directory import load_run

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import pytest
 
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.programs.adapter_tasks import AdapterTaskMonitor
-from weaklink.harness.interfaces.gaps import GapCode
 
 
 @pytest.mark.parametrize(

@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.drivers.vm.replay.guest_stop import compare_until
 from weaklink.harness.drivers.vm.replay.stop_point import StopPoint, choose_stop_point
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.checker import Verdict
-from weaklink.harness.interfaces.findings import Finding
 from weaklink.harness.results.run_result import CheckOutcome
 
 OPS = [

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Protocol
 from msgspec import Struct
 from msgspec.structs import force_setattr, replace
 
+from weaklink.checker.proof.findings import Finding
+from weaklink.checker.proof.gaps import Gap, mark_accepted
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.findings import Finding
-from weaklink.harness.interfaces.gaps import Gap, mark_accepted
 
 if TYPE_CHECKING:
     import networkx as nx

@@ -9,13 +9,8 @@ import msgspec
 import pytest
 
 from tests.support.paths import ROOT, list_source_files
-from weaklink.harness.interfaces.findings import (
-    DEFAULT_REMEDIES,
-    BaseFindingCode,
-    Finding,
-    FindingCode,
-)
-from weaklink.harness.interfaces.gaps import Gap, GapCode
+from weaklink.checker.proof.findings import DEFAULT_REMEDIES, BaseFindingCode, Finding, FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 
 SOURCES = {path.relative_to(ROOT): path.read_text() for path in list_source_files()}
 

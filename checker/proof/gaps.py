@@ -12,8 +12,8 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.package_codes import PACKAGE_CODES, SavedCode
-from weaklink.harness.interfaces.findings import Finding
 
 
 class GapCode(StrEnum):
