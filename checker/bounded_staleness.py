@@ -65,21 +65,22 @@ from weaklink.checker.interface import (
     StagedChecker,
     Verdict,
 )
-from weaklink.checker.linearizability.dispatch.portfolio import (
+from weaklink.checker.linearizability.decide.monitors import append_only
+from weaklink.checker.linearizability.decide.monitors.append_only import StateChain
+from weaklink.checker.linearizability.decide.portfolio import (
     KeyDecision,
     KeyVerdict,
     decide_key,
     make_key_verdict,
 )
-from weaklink.checker.linearizability.dispatch.scheduler import KeyScheduler
+from weaklink.checker.linearizability.decide.scheduler import KeyScheduler
+from weaklink.checker.linearizability.decide.search.common import MemoryMeter, SearchProgress
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_op_table
-from weaklink.checker.linearizability.explain.counterexample import ViolationExplanation
-from weaklink.checker.linearizability.explain.explain import explain_key
-from weaklink.checker.linearizability.explain.messages import counters_and_lists, phrases
-from weaklink.checker.linearizability.monitors import append_only
-from weaklink.checker.linearizability.monitors.append_only import StateChain
-from weaklink.checker.linearizability.search.common import MemoryMeter, SearchProgress
+from weaklink.checker.linearizability.prove.counterexample import ViolationExplanation
+from weaklink.checker.linearizability.prove.messages import phrases
+from weaklink.checker.linearizability.prove.objects import counters_and_lists
+from weaklink.checker.linearizability.prove.provers import explain_key
 from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel

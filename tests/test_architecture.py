@@ -45,7 +45,7 @@ IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing",
 IO_BOUNDARY = (
     "weaklink.checker.base.budget",
     "weaklink.checker.base.subprocesses",
-    "weaklink.checker.linearizability.dispatch.workers",
+    "weaklink.checker.linearizability.decide.workers",
     "weaklink.checker.linearizability.online_process",
     "weaklink.harness.base.fatal_signals",  # Only for the numbers of the signals.
     "weaklink.harness.base.log_patterns",

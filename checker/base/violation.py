@@ -3,7 +3,7 @@
 A checker defines each `ConsistencyRule` next to the code that tests it, and creates a `Violation`
 when the rule is broken. `result_from_violations` turns violations into a result, and
 `build_anomaly` prepares each one for plotting. The linearizability checker is the exception: it
-builds its anomalies in checker/linearizability/explain.
+builds its anomalies in checker/linearizability/prove.
 """
 
 from __future__ import annotations

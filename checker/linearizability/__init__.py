@@ -1,12 +1,10 @@
-"""The linearizability checker: encoding, monitors, search and explanation.
+"""The linearizability checker: it encodes a history, decides each key, and proves a violation.
 
 The stages are:
 
 - `encode` partitions the history by key, and defines what failed and indeterminate operations mean.
-- `dispatch` selects an algorithm for each key, and distributes the keys over processes.
-- `monitors` are specialized algorithms that need no search, such as the one for registers with
-  unique values.
-- `search` has depth-first, frontier and beam searches for all other cases.
-- `explain` minimizes a counterexample, verifies it, and describes it. For a register, `story` then
-  extends or replaces it, so that its operations are linearizable without the marked one.
+- `decide` selects an algorithm for each key, and distributes the keys over processes. Its
+  `monitors` need no search, such as the one for registers with unique values. Its `search` has
+  depth-first, frontier and beam searches for all other cases.
+- `prove` finds a few operations that show a violation, verifies them, and describes them.
 """

@@ -28,16 +28,16 @@ from weaklink.checker.interface import (
     StagedChecker,
     Verdict,
 )
-from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
-from weaklink.checker.linearizability.dispatch.scheduler import (
+from weaklink.checker.linearizability.decide.portfolio import KeyVerdict
+from weaklink.checker.linearizability.decide.scheduler import (
     KeyProgress,
     KeyScheduler,
     make_key_jobs,
 )
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory, OperationTable
-from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at, get_call
-from weaklink.checker.linearizability.explain.messages.undecided import (
+from weaklink.checker.linearizability.prove.messages.phrases import describe_op_at, get_call
+from weaklink.checker.linearizability.prove.messages.undecided import (
     format_undecided,
     summarize_undecided_key,
 )
@@ -276,7 +276,7 @@ class _KeyDecider:
         """Decide the keys, easy ones first, and yield the index of each after recording it."""
         scheduler = self._schedule_pending_keys()
         if self._jobs > 1 and len(self._ops_by_key) > 1:
-            from weaklink.checker.linearizability.dispatch.workers import (
+            from weaklink.checker.linearizability.decide.workers import (
                 SINGLE_PROCESS_TIME_LIMIT,
                 CheckWorkerPool,
                 count_affordable_workers,
@@ -318,8 +318,8 @@ def _make_unexplained_result(
     history: History, verdict: KeyVerdict, data: dict[str, Any]
 ) -> CheckResult:
     """Build an invalid result that names only the operation at which a key's check failed."""
-    from weaklink.checker.linearizability.explain.explain import make_op_finding
-    from weaklink.checker.linearizability.explain.messages.generic import NO_ORDER_SUFFIX
+    from weaklink.checker.linearizability.prove.messages.generic import NO_ORDER_SUFFIX
+    from weaklink.checker.linearizability.prove.provers import make_op_finding
 
     message = describe_op_at(history, verdict.op_id).full_text + NO_ORDER_SUFFIX
     call = get_call(history, verdict.op_id)
@@ -337,7 +337,7 @@ def _explain_keys(
 
     Each of `invalid_keys` is a key with its operations and its verdict.
     """
-    from weaklink.checker.linearizability.explain.explain import explain_key
+    from weaklink.checker.linearizability.prove.provers import explain_key
 
     explained = [
         explain_key(history, model, *entry, budget) for entry in invalid_keys[:MAX_EXPLAINED_KEYS]

@@ -18,9 +18,9 @@ from msgspec import Struct
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.interface import ViolationAlarm
-from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
+from weaklink.checker.linearizability.decide.portfolio import decide_bounded
 from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at
+from weaklink.checker.linearizability.prove.messages.phrases import describe_op_at
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.history import History

@@ -21,11 +21,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckBudget
-from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
+from weaklink.checker.linearizability.decide.portfolio import decide_bounded
+from weaklink.checker.linearizability.decide.search.common import CONFIGS_PER_SLICE, EventScan
+from weaklink.checker.linearizability.decide.search.lazy_insert import PUT_OPERATIONS
+from weaklink.checker.linearizability.decide.search.state_table import ILLEGAL
 from weaklink.checker.linearizability.encode.operations import FOREVER, EncodedHistory, Operation
-from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE, EventScan
-from weaklink.checker.linearizability.search.lazy_insert import PUT_OPERATIONS
-from weaklink.checker.linearizability.search.state_table import ILLEGAL
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, as_model
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness.history import formatting

@@ -22,8 +22,8 @@ from msgspec.structs import replace
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.linearizability.decide.search.common import CONFIGS_PER_SLICE
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.zookeeper.request import (
     ZooKeeperCall,

@@ -4,7 +4,7 @@ Removing a write from a history can make it illegal, because a read may then lac
 of requests is therefore always completed with every write that can affect one of its replies. If
 the completed set has no legal order, the whole history has none.
 
-The cycle uses the rules of checker/linearizability/explain/cycle.py, for the data and the existence
+The cycle uses the rules of checker/linearizability/prove/cycle.py, for the data and the existence
 of a znode. It differs in that sessions order requests, and real time does not order a read after
 anything. A violation that needs counting, such as a wrong version, gets no cycle.
 """

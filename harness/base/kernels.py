@@ -48,15 +48,15 @@ def _list_optional_kernels() -> list[str]:
 
 
 KERNEL_MODULES = (  # The slowest to compile come first.
-    "weaklink.checker.linearizability.search.native.frontier_kernel",
+    "weaklink.checker.linearizability.decide.search.native.frontier_kernel",
     "weaklink.checker.transactions.graph_kernels",
     "weaklink.harness.history.column_kernels",
     "weaklink.harness.importers.edn_scanner",
-    "weaklink.checker.linearizability.search.native.table_kernels",
-    "weaklink.checker.linearizability.monitors.failed_cas",
+    "weaklink.checker.linearizability.decide.search.native.table_kernels",
+    "weaklink.checker.linearizability.decide.monitors.failed_cas",
     "weaklink.checker.linearizability.encode.encoding_kernels",
-    "weaklink.checker.linearizability.monitors.register_zones",
-    "weaklink.checker.linearizability.search.native.depth_first_kernel",
+    "weaklink.checker.linearizability.decide.monitors.register_zones",
+    "weaklink.checker.linearizability.decide.search.native.depth_first_kernel",
     "weaklink.harness.importers.cell_kernels",
     *_list_optional_kernels(),
 )

@@ -11,16 +11,22 @@ from tests.support.history_files import GENERATORS, describe_loaded, load_text
 from tests.support.oracles import isolation_levels
 from tests.support.oracles.linearizability import SmallHistoryGenerator
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.checker.linearizability.monitors import register
-from weaklink.checker.linearizability.search.common import run_to_completion
-from weaklink.checker.linearizability.search.native.depth_first import (
+from weaklink.checker.linearizability.decide.monitors import register
+from weaklink.checker.linearizability.decide.search.common import run_to_completion
+from weaklink.checker.linearizability.decide.search.native.depth_first import (
     MAX_OPEN_OPS,
     NativeDepthFirstSearch,
 )
-from weaklink.checker.linearizability.search.native.frontier import UNLIMITED, NativeFrontierSearch
-from weaklink.checker.linearizability.search.native.frontier_kernel import MERGE, TRUNCATE
-from weaklink.checker.linearizability.search.native.tables import SearchTables, tabulate_steps
+from weaklink.checker.linearizability.decide.search.native.frontier import (
+    UNLIMITED,
+    NativeFrontierSearch,
+)
+from weaklink.checker.linearizability.decide.search.native.frontier_kernel import MERGE, TRUNCATE
+from weaklink.checker.linearizability.decide.search.native.tables import (
+    SearchTables,
+    tabulate_steps,
+)
+from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.kv import KvAppendModel
 from weaklink.checker.models.register import CasRegisterModel

@@ -31,7 +31,7 @@ Output = pytest.CaptureFixture[str]
 WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
 CHECK_STALE_READ = ["check", "stale.jsonl", "--model", "cas-register"]
 SPLIT_BRAIN = ["toy-split-brain", "--set", "stop_on=invalid", "--set", "nemesis.0.at=1s"]
-EXPLAIN_KEY = "weaklink.checker.linearizability.explain.explain.explain_key"
+EXPLAIN_KEY = "weaklink.checker.linearizability.prove.provers.explain_key"
 
 
 @pytest.fixture(autouse=True)
@@ -260,7 +260,7 @@ def test_interrupted_plot_keeps_the_verdict(
 
 def test_verdict_reaches_a_pipe_before_the_explanation_starts() -> None:
     script = (
-        "import sys, weaklink.checker.linearizability.explain.explain as explain\n"
+        "import sys, weaklink.checker.linearizability.prove.provers as explain\n"
         "explain.ResponseMinimizer = lambda *_: sys.stdin.read()\n"
         "from weaklink.harness.cli.main import main\n"
         f"main({CHECK_STALE_READ})"
@@ -325,7 +325,7 @@ def test_long_stale_read_is_explained_by_three_operations(capsys: Output) -> Non
 def test_stale_read_of_a_common_value_is_explained_without_rechecks(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    module = "weaklink.checker.linearizability.explain.required_responses"
+    module = "weaklink.checker.linearizability.prove.subset.required_responses"
     monkeypatch.delattr(f"{module}.ResponseMinimizer._is_sufficient")
     write_stale_read(Path("stale.jsonl"), 2000, stale_value=3)
     assert main(CHECK_STALE_READ) == 1

@@ -19,27 +19,30 @@ from weaklink import LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
-from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.checker.linearizability.encode.operations import Operation, as_op_table, take_prefix
-from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED
-from weaklink.checker.linearizability.monitors.registry import MONITORS
-from weaklink.checker.linearizability.search.common import (
+from weaklink.checker.linearizability.decide.monitors.bad_prefix import UNDECIDED
+from weaklink.checker.linearizability.decide.monitors.registry import MONITORS
+from weaklink.checker.linearizability.decide.search.common import (
     EventScan,
     MemoryMeter,
     SearchProgress,
     run_to_completion,
 )
-from weaklink.checker.linearizability.search.depth_first import depth_first_search
-from weaklink.checker.linearizability.search.frontier import frontier_search
-from weaklink.checker.linearizability.search.lazy_insert import (
+from weaklink.checker.linearizability.decide.search.depth_first import depth_first_search
+from weaklink.checker.linearizability.decide.search.frontier import frontier_search
+from weaklink.checker.linearizability.decide.search.lazy_insert import (
     PUT_OPERATIONS,
     LazyInsertScan,
     lazy_insert_search,
 )
-from weaklink.checker.linearizability.search.native import depth_first as native_depth_first
-from weaklink.checker.linearizability.search.native.beam import beam_search
-from weaklink.checker.linearizability.search.native.tables import TabulatedSteps, build_state_table
-from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
+from weaklink.checker.linearizability.decide.search.native import depth_first as native_depth_first
+from weaklink.checker.linearizability.decide.search.native.beam import beam_search
+from weaklink.checker.linearizability.decide.search.native.tables import (
+    TabulatedSteps,
+    build_state_table,
+)
+from weaklink.checker.linearizability.decide.search.stack_dag import stack_dag_search
+from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import Operation, as_op_table, take_prefix
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import StackModel
 from weaklink.harness.history.history import History

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from weaklink.checker.linearizability.decide.search.native.tables import TabulatedSteps
+from weaklink.checker.linearizability.decide.search.state_table import StateArrays
 from weaklink.checker.linearizability.encode.operations import FOREVER, OperationTable
-from weaklink.checker.linearizability.search.native.tables import TabulatedSteps
-from weaklink.checker.linearizability.search.state_table import StateArrays
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE
 
 MAX_OPS = 8

@@ -1,0 +1,1 @@
+"""Finds a minimal subset of the operations that is still invalid, for any model."""
