@@ -220,19 +220,6 @@ def list_plots(checked: CheckedHistory) -> Iterator[Plot]:
             yield Plot(ELEMENTS_PLOT, history, name, replace(result, anomalies=()))
 
 
-def compact_svg(svg: str) -> str:
-    """Remove the indentation, the groups' names and the excess digits from Matplotlib's SVG."""
-
-    def compact_tag(match: re.Match[str]) -> str:
-        tag = re.sub(r"(\.\d\d)\d+", r"\1", match[0])
-        return re.sub(r"\s+", " ", re.sub(r' transform="rotate\(-?0 [^"]*"', "", tag))
-
-    svg = re.sub(r'<g id="[^"]*"', "<g", svg[svg.index("<svg") :])
-    svg = re.sub(r"<g>\s*(<(?:path[^>]*/|text[^<]*</text)>)\s*</g>", r"\1", svg)
-    svg = re.sub(r"<[^>]*>", compact_tag, svg)
-    return re.sub(r"\n +", "\n", svg)
-
-
 def format_example(example: Example) -> str:
     source = example.source
     origin = "This simulated run draws it:"
@@ -291,7 +278,7 @@ def main(names: list[str]) -> None:
     for name in names or pictures:
         with TemporaryDirectory() as directory:
             svg = pictures[name].find_plot().draw(Path(directory)).read_text(encoding="utf-8")
-        (ROOT / pictures[name].path).write_text(compact_svg(svg), encoding="utf-8")
+        (ROOT / pictures[name].path).write_text(svg, encoding="utf-8")
 
 
 if __name__ == "__main__":

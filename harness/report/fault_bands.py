@@ -1,20 +1,16 @@
-"""The fault bands above and behind the panels of a plot, and the time that they cover."""
+"""Select the faults, episodes and epochs that plots and pages show as bands, and arrange them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F
-from weaklink.harness.report.palette import MUTED_COLOR, get_fault_color
-from weaklink.harness.report.plots.figures import measure_text, truncate_to_width
 from weaklink.nemesis.catalog import MEMBERSHIP
 from weaklink.nemesis.recorded import intervals as fault_intervals
 from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episodes
@@ -25,28 +21,6 @@ from weaklink.nemesis.recorded.intervals import (
     NemesisEvent,
     select_faults,
 )
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-
-STRIP_HEIGHT = 14.0  # In points.
-STRIP_BAR_HEIGHT = 11.0
-STRIP_FONT_SIZE = 7.5
-
-
-class FaultStrip(Struct, frozen=True):
-    """The bar of one fault, in points. `y` is its center, and `label_x` its label's left edge."""
-
-    left: float
-    right: float
-    y: float
-    color: str
-    label: str
-    label_x: float
-
-    @property
-    def label_color(self) -> str:
-        return "black" if self.left < self.label_x < self.right else MUTED_COLOR
 
 
 def find_activity_end(history: History) -> Nanos:
@@ -184,120 +158,3 @@ def merge_bands(bands: Sequence[FaultInterval]) -> list[FaultInterval]:
             last_index_by_kind[band.kind] = len(merged)
             merged.append(band)
     return merged
-
-
-def draw_fault_strips(
-    axes: Axes,
-    rows: Sequence[Sequence[FaultInterval]],
-    time_to_x: Callable[[Nanos], float],
-    left: float,
-    right: float,
-    top: float,
-) -> None:
-    """Draw the result of `lay_out_fault_strips` with Matplotlib. Omit truncated labels."""
-    for strip in lay_out_fault_strips(rows, time_to_x, left, right, top):
-        bar_top = strip.y - STRIP_BAR_HEIGHT / 2
-        width = strip.right - strip.left
-        axes.add_artist(_make_rectangle(strip.left, bar_top, width, STRIP_BAR_HEIGHT, strip.color))
-        if strip.label.endswith("…"):
-            continue
-        axes.text(
-            strip.label_x,
-            strip.y,
-            strip.label,
-            size=STRIP_FONT_SIZE,
-            va="center",
-            color=strip.label_color,
-        )
-
-
-def lay_out_fault_strips(
-    rows: Sequence[Sequence[FaultInterval]],
-    time_to_x: Callable[[Nanos], float],
-    left: float,
-    right: float,
-    top: float,
-) -> Iterator[FaultStrip]:
-    """Yield a labeled bar for each fault, in rows from `top` down. Coordinates are in points."""
-    for row_index, row in enumerate(rows):
-        y = top + (row_index + 0.5) * STRIP_HEIGHT - 0.5
-        spans = [compute_x_range(band, time_to_x, left, right) for band in row]
-        free_x = left  # Nothing has been placed to the right of this.
-        for i, (band, (x0, x1)) in enumerate(zip(row, spans, strict=True)):
-            next_x = spans[i + 1][0] if i + 1 < len(spans) else right
-            label, label_x = _place_label(band, (free_x, x0, x1, next_x))
-            yield FaultStrip(x0, x1, y, get_fault_color(band.kind), label, label_x)
-            free_x = max(x1, label_x + measure_text(label, STRIP_FONT_SIZE) + 3)
-
-
-def _place_label(
-    band: FaultInterval, x_bounds: tuple[float, float, float, float]
-) -> tuple[str, float]:
-    """Return the label of a fault's rectangle, and the label's left edge.
-
-    The label goes inside the rectangle if it fits. Otherwise it goes to the right or the left. If
-    there is no space there either, the label is shortened.
-
-    `x_bounds` holds four x coordinates: the start of the free space, the rectangle's start, the
-    rectangle's end, and the start of the next rectangle.
-    """
-    text = band.label
-    free_x, x0, x1, next_x = x_bounds
-    inner_width = x1 - x0 - 6
-    text_width = measure_text(text, STRIP_FONT_SIZE)
-    if inner_width < text_width <= next_x - x1 - 6:
-        return text, x1 + 3
-    if inner_width < text_width <= x0 - free_x - 6:
-        return text, x0 - 3 - text_width
-    candidates = (
-        text,
-        *map(sanitize_line, band.short_labels),
-        truncate_to_width(text, inner_width, STRIP_FONT_SIZE) if inner_width > 24 else "",
-    )
-    text = next(
-        (
-            candidate
-            for candidate in candidates
-            if measure_text(candidate, STRIP_FONT_SIZE) <= inner_width
-        ),
-        "",
-    )
-    return text, x0 + 3
-
-
-def draw_fault_shading(
-    axes: Axes,
-    bands: Sequence[FaultInterval],
-    time_to_x: Callable[[Nanos], float],
-    x_range: tuple[float, float],
-    y_range: tuple[float, float],
-) -> None:
-    """Shade each fault's interval over `y_range`, with lines at its start and end."""
-    top, bottom = y_range
-    for band in merge_bands(bands):
-        x0, x1 = compute_x_range(band, time_to_x, *x_range)
-        axes.add_artist(
-            _make_rectangle(x0, top, x1 - x0, bottom - top, get_fault_color(band.kind), alpha=0.30)
-        )
-    for band in select_faults(bands):
-        x0, x1 = compute_x_range(band, time_to_x, *x_range)
-        for x in (x0, x1):
-            if x_range[0] < x < x_range[1]:
-                axes.plot([x, x], [top, bottom], color=get_fault_color(band.kind), lw=1, zorder=0.6)
-
-
-def compute_x_range(
-    band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
-) -> tuple[float, float]:
-    """Return the left and right x coordinates of the rectangle that shows a fault."""
-    x0 = time_to_x(band.start)
-    x1 = time_to_x(band.end) if band.ended else right
-    x1 = min(max(x1, x0 + 2), right)  # Keep even the shortest fault visible.
-    return max(left, min(x0, x1 - 2)), x1
-
-
-def _make_rectangle(x: float, y: float, w: float, h: float, color: str, alpha: float = 1.0) -> Any:
-    from matplotlib.patches import Rectangle
-
-    edge = "white" if alpha == 1.0 else "none"
-    return Rectangle((x, y), w, h, facecolor=color, edgecolor=edge, lw=0.8, alpha=alpha, zorder=0.5)

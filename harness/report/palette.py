@@ -10,6 +10,7 @@ MUTED_COLOR = "#565F6A"
 GRID_COLOR = "#C9CFD6"
 RED = "#D1242F"
 OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
+OUTCOME_LABELS = {"ok": "ok", "info": "outcome unknown", "fail": "refused or failed"}
 _EPISODE_COLOR = "#E4E0F0"
 _UNKNOWN_FAULT_COLOR = "#D5D9DE"
 

@@ -23,6 +23,8 @@ from matplotlib.text import Text
 from matplotlib.transforms import Bbox
 
 from weaklink.harness.report.plots.figures import use_plot_style
+from weaklink.harness.report.plots.png import paint_figure
+from weaklink.harness.report.plots.sketch import Sketch
 
 ELLIPSIS = "…"
 _TOLERANCE = 0.5  # In pixels. Things that only touch do not overlap.
@@ -30,18 +32,23 @@ _MAX_SAMPLE_LENGTH = 30.0  # In pixels, like the next. A sample is the short lin
 _MAX_SAMPLE_GAP = 25.0  # Between a sample and its text, including the arrowhead.
 
 
+def paint_sketch(sketch: Sketch) -> Figure:
+    """Return the figure of which a sketch's PNG file is made."""
+    with use_plot_style():
+        return paint_figure(sketch.shapes, sketch.width, sketch.height)
+
+
 @contextmanager
 def record_figures() -> Iterator[list[Figure]]:
-    """Collect the figures that this process saves in the block, each once."""
+    """Collect the figure of each sketch that this process saves in the block."""
     figures: list[Figure] = []
-    save = Figure.savefig
+    save = Sketch.save
 
-    def save_and_record(figure: Figure, *args: Any, **options: Any) -> None:
-        if figure not in figures:
-            figures.append(figure)
-        save(figure, *args, **options)
+    def save_and_record(sketch: Sketch, *args: Any, **options: Any) -> None:
+        figures.append(paint_sketch(sketch))
+        save(sketch, *args, **options)
 
-    with mock.patch.object(Figure, "savefig", save_and_record):
+    with mock.patch.object(Sketch, "save", save_and_record):
         yield figures
 
 
@@ -110,11 +117,12 @@ def read_arrow_legend(figure: Figure) -> dict[str, str]:
 
 
 def find_legend_flaws(figure: Figure) -> list[str]:
-    """Describe each color of an arrowhead or of a plotted line that the legend lacks."""
+    """Describe each color of an arrowhead or of a bent line that the legend lacks."""
     colors = set()
     for artist in _list_artists(figure):
-        if isinstance(artist, Line2D):
-            colors.add(to_hex(artist.get_color()))
+        if isinstance(artist, LineCollection):
+            if any(len(path.vertices) > 2 for path in artist.get_paths()):
+                colors.add(to_hex(artist.get_edgecolor()[0]))
         elif isinstance(artist, Polygon) and len(set(map(tuple, artist.get_xy()))) == 3:
             colors.add(to_hex(artist.get_facecolor()))
     missing = colors - set(read_arrow_legend(figure).values())

@@ -18,7 +18,10 @@ from weaklink.harness.history.formatting import format_call_label, format_route,
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.recording.focus import find_stuck_time
 from weaklink.harness.report.edge_kinds import get_edge_kind
-from weaklink.harness.report.page.transaction_graph import render_transaction_graph
+from weaklink.harness.report.page.transaction_graph import (
+    TransactionFigure,
+    build_transaction_figure,
+)
 from weaklink.harness.report.proof_steps import (
     ProofItem,
     describe_proof_items,
@@ -108,7 +111,7 @@ class AnomalyView(Struct, frozen=True):
         description: The checker's explanation. It may have several lines.
         op_labels: The text and the route of each named operation, by invocation index.
         event_labels: The text of each event in the proof, by its index.
-        graph: The HTML of a transaction graph, which replaces `cycle`, or "".
+        graph: The graph of a transaction anomaly, which replaces `cycle`.
         remedy: What the user can do about an unknown verdict or an error, or "".
         episode: A phrase that names the episode in which a violation appeared, or "".
     """
@@ -119,7 +122,7 @@ class AnomalyView(Struct, frozen=True):
     op_labels: Mapping[int, tuple[str, str]] = {}
     event_labels: Mapping[int, str] = {}
     cycle: Sequence[CycleStep] = ()
-    graph: str = ""
+    graph: TransactionFigure | None = None
     remedy: str = ""
     episode: str = ""
 
@@ -167,7 +170,7 @@ def build_anomaly_view(
         op_labels=op_labels,
         event_labels={index: item.label for index, item in items.items() if index not in calls},
         cycle=cycle,
-        graph=render_transaction_graph(anomaly, calls),
+        graph=build_transaction_figure(anomaly, calls),
     )
 
 

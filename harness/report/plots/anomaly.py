@@ -36,13 +36,8 @@ from weaklink.harness.report.palette import (
     get_fault_color,
 )
 from weaklink.harness.report.plots.dependency_graph import ARROW_WIDTH, CYCLE_HEADING, draw_cycle
-from weaklink.harness.report.plots.figures import (
-    add_point_axes,
-    build_time_scale,
-    create_figure,
-    save_figure,
-    use_plot_style,
-)
+from weaklink.harness.report.plots.fault_strips import compute_x_range
+from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.lanes import (
     IntervalShape,
     Lane,
@@ -51,8 +46,10 @@ from weaklink.harness.report.plots.lanes import (
     outline_diamond,
     outline_open_bar,
 )
-from weaklink.harness.report.plots.sketch import Area, Font, ShapeStyle, Sketch
-from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
+from weaklink.harness.report.plots.shapes import Area, ShapeStyle
+from weaklink.harness.report.plots.sketch import Sketch
+from weaklink.harness.report.plots.time_scale import build_time_scale
+from weaklink.harness.report.plots.transaction_graph import draw_transaction_proof
 from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
 from weaklink.harness.report.proof_text import format_violated_level
 from weaklink.harness.report.swimlanes import (
@@ -92,7 +89,7 @@ _TICK_FONT = Font(8, MUTED_COLOR)
 _OP_FONT = Font(9.5, "black", "bold")
 _CONTEXT_FONT = Font(8.5)
 _EVENT_COLOR = MARK_COLORS[WATCH_EVENT_MARK]
-_FAULT_TINT = "#FAF3DC"
+_FAULT_SHADING = ShapeStyle("#FAF3DC", opacity=0.8)
 _PERIOD_STYLE = ShapeStyle(PAUSE.color)
 _LOG_ENTRY_STYLE = ShapeStyle("#F1F3F5", MUTED_COLOR, 0.8)
 _OUTCOME_MEANINGS = {
@@ -118,13 +115,13 @@ def plot_anomaly(
     `calls` is keyed by invocation index. `observations` are the events that clients observed, such
     as watch events. If `timed` is false, times are indices in the history.
     """
-    sketch = Sketch()
+    sketch = Sketch(WIDTH)
     top = _add_header(sketch, title, anomaly)
-    proof_top = top
-    proof_panel = None
     if anomaly.proof:
-        proof_panel = TransactionGraphPanel(anomaly, calls, WIDTH - 2 * _MARGIN)
-        top += proof_panel.height + _MARGIN
+        top = (
+            draw_transaction_proof(sketch, anomaly, calls, (_MARGIN, top), WIDTH - _MARGIN)
+            + _MARGIN
+        )
 
     cycle = () if anomaly.proof else get_cycle(anomaly)
     right = _LANES_RIGHT if cycle else WIDTH - _MARGIN
@@ -152,13 +149,8 @@ def plot_anomaly(
         cycle_bottom = draw_cycle(sketch, cycle, timeline.items, marked, corner, WIDTH - _MARGIN)
         bottom = max(bottom, cycle_bottom)
 
-    height = bottom + _MARGIN
-    with use_plot_style():
-        figure = create_figure(WIDTH, height)
-        sketch.draw(add_point_axes(figure, 0, 0, WIDTH, height))
-        if proof_panel:
-            proof_panel.draw(figure, _MARGIN, proof_top)
-        save_figure(figure, path, png=png)
+    sketch.height = bottom + _MARGIN
+    sketch.save(path, png=png)
 
 
 def _add_header(sketch: Sketch, title: str, anomaly: Anomaly) -> float:
@@ -303,8 +295,8 @@ class _AnomalyTimeline:
         area = Area(_LANES_LEFT, clients_top, self._right, clients_top)
         bottom = draw_lanes(sketch, self._build_client_lanes(), _MARGIN, area)
         for band in fault_bands.merge_bands([replace(band, kind="fault") for band in self._faults]):
-            left, right = fault_bands.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
-            sketch.add_shading(Area(left, clients_top, right, bottom), _FAULT_TINT)
+            left, right = compute_x_range(band, self._scale, _LANES_LEFT, self._right)
+            sketch.add_background(Area(left, clients_top, right, bottom), _FAULT_SHADING)
         for time in self._ticks:
             sketch.add_guide(self._scale(time), clients_top, bottom + 4, GRID_COLOR)
         return self._add_axis(sketch, bottom)
@@ -330,7 +322,7 @@ class _AnomalyTimeline:
         label = band.label
         if band.start < self._start:
             label += f", since {self._format_time(band.start) if band.start else 'the start'}"
-        left, right = fault_bands.compute_x_range(band, self._scale, _LANES_LEFT, self._right)
+        left, right = compute_x_range(band, self._scale, _LANES_LEFT, self._right)
         style = ShapeStyle(get_fault_color(band.kind), "white", 0.8)
         return LaneInterval(left, right, label, _CONTEXT_FONT, style)
 
@@ -442,10 +434,8 @@ class _AnomalyTimeline:
             style = ShapeStyle("white", TEXT_COLOR, 1.0, is_dashed=True)
             entries.append(_LegendEntry(meaning, style, IntervalShape.BAR))
         if self._faults and self.items:
-            style = ShapeStyle(_FAULT_TINT)
-            entries.append(
-                _LegendEntry("a fault was active, or was being healed", style, IntervalShape.BAR)
-            )
+            meaning = "a fault was active, or was being healed"
+            entries.append(_LegendEntry(meaning, _FAULT_SHADING, IntervalShape.BAR))
         if self._events:
             meaning = "an event that the client received"
             entries.append(_LegendEntry(meaning, ShapeStyle(_EVENT_COLOR), IntervalShape.POINT))

@@ -12,7 +12,9 @@ from weaklink.checker.interface import DependencyEdge
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
-from weaklink.harness.report.plots.sketch import Area, Font, ShapeStyle, Sketch
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import Area, ShapeStyle
+from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.harness.report.proof_steps import ProofItem
 
 CYCLE_HEADING = "Why no order explains it"

@@ -1,10 +1,22 @@
-"""The character widths of DejaVu Sans, the font of all plots. A test compares them with the font.
+"""Measure, wrap and truncate text, without loading a font or Matplotlib.
 
-With these, text is laid out without loading the font or Matplotlib.
+The character widths are those of DejaVu Sans. A test compares them with the font.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from unicodedata import east_asian_width
+
+from msgspec import Struct
+
+from weaklink.harness.report.palette import TEXT_COLOR
+
+# Matplotlib has the first of each list. A browser may lack it, and the second is as wide.
+PROPORTIONAL_FAMILIES = ("DejaVu Sans", "Verdana")
+MONOSPACED_FAMILIES = ("DejaVu Sans Mono", "Menlo")
+_LINE_SPACING = 1.4  # As a multiple of the font size, like the next.
+_MONOSPACED_WIDTH = 7.25 / 12
 UNITS_PER_EM = 1000  # A character of this width is as wide as the font size.
 _CHARACTERS = "".join(map(chr, range(32, 127))) + "·µ\N{EN DASH}→✓✗…"
 _NORMAL_WIDTHS = """
@@ -25,3 +37,56 @@ WIDTHS_BY_WEIGHT = {
     "normal": dict(zip(_CHARACTERS, map(int, _NORMAL_WIDTHS.split()), strict=True)),
     "bold": dict(zip(_CHARACTERS, map(int, _BOLD_WIDTHS.split()), strict=True)),
 }
+
+
+class Font(Struct, frozen=True):
+    """The size in points, the color and the weight of a text."""
+
+    size: float
+    color: str = TEXT_COLOR
+    weight: str = "normal"
+    is_monospaced: bool = False
+
+    @property
+    def line_height(self) -> float:
+        return self.size * _LINE_SPACING
+
+    def measure(self, text: str) -> float:
+        """Return the width of a line of text. An unusual character counts as a wide one."""
+        if self.is_monospaced:
+            cells = sum(2 if east_asian_width(character) in "WF" else 1 for character in text)
+            return self.size * _MONOSPACED_WIDTH * cells
+        widths = WIDTHS_BY_WEIGHT[self.weight]
+        units = sum(widths.get(character, UNITS_PER_EM) for character in text)
+        return units * self.size / UNITS_PER_EM
+
+    def truncate(self, text: str, width: float) -> str:
+        """Shorten text with an ellipsis to fit `width`. Return "" if nothing fits."""
+        if self.measure(text) <= width:
+            return text
+
+        def cut(end: int) -> str:
+            return text[:end].rstrip() + "…"
+
+        ends = range(2, len(text))
+        fitting = bisect_right(ends, width, key=lambda end: self.measure(cut(end)))
+        return cut(ends[fitting - 1]) if fitting else ""
+
+    def wrap(self, text: str, width: float, max_lines: int | None = None) -> list[str]:
+        """Wrap text at spaces to `width`. A word that is longer than a line is split.
+
+        If `max_lines` is given, the text is truncated after that many lines.
+        """
+        lines: list[str] = []
+        for word in text.split():
+            if lines and self.measure(f"{lines[-1]} {word}") <= width:
+                lines[-1] += f" {word}"
+                continue
+            lines.append("")
+            for character in word:
+                if lines[-1] and self.measure(lines[-1] + character) > width:
+                    lines.append("")
+                lines[-1] += character
+        if max_lines is not None and len(lines) > max_lines:
+            lines[max_lines - 1 :] = [self.truncate(" ".join(lines[max_lines - 1 :]), width)]
+        return lines

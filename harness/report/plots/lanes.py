@@ -12,7 +12,9 @@ from enum import Enum, auto
 from msgspec import Struct
 
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED
-from weaklink.harness.report.plots.sketch import Area, Font, Point, ShapeStyle, Sketch
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import Area, Point, ShapeStyle
+from weaklink.harness.report.plots.sketch import Sketch
 
 _NAME_FONT = Font(9.5, weight="bold")
 _DETAIL_FONT = Font(8.5, MUTED_COLOR)

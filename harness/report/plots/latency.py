@@ -14,9 +14,9 @@ from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.fault_bands import find_activity_end
-from weaklink.harness.report.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.figures import OUTCOME_LABELS, measure_text
-from weaklink.harness.report.plots.svg import Point
+from weaklink.harness.report.palette import OUTCOME_COLORS, OUTCOME_LABELS
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import Point
 from weaklink.harness.report.plots.time_chart import RIGHT, ChartPanel, TimeChart
 from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 
@@ -24,6 +24,7 @@ MAX_POINTS = 20_000
 MAX_OUTAGES = 12
 MIN_OUTAGE = 100 * MS  # Shorter outages are not marked.
 _OUTAGE_COLOR = "#8C1C13"
+_OUTAGE_FONT = Font(7.5, _OUTAGE_COLOR)
 MAX_SERIES = 4
 _MAX_LARGE_POINTS = 1_500  # More points are drawn smaller.
 _QUANTILES = ((0.5, "#2F6B3A"), (0.95, "#7A5AB5"), (0.99, "#B0532B"), (1.0, "#1B2430"))
@@ -187,8 +188,8 @@ def _draw_outages(chart: TimeChart, panel: ChartPanel, outages: Sequence[Outage]
         chart.add_bars([(left, chart.time_to_x(outage.end), y)], _OUTAGE_COLOR, 3)
         next_left = chart.time_to_x(outages[i + 1].start) if i + 1 < len(outages) else RIGHT
         text = f"outage {format_duration(outage.length)}"
-        if left + measure_text(text, 7.5) + 4 <= next_left:
-            chart.add_text((left, y - 7), text, 7.5, _OUTAGE_COLOR)
+        if left + _OUTAGE_FONT.measure(text) + 4 <= next_left:
+            chart.add_label((left, y - 7), text, _OUTAGE_FONT)
 
 
 def _format_title(series: LatencySeries) -> str:

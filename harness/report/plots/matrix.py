@@ -16,12 +16,8 @@ from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix.figures import PERCENTILES, FigureColumn, format_number
 from weaklink.harness.report.matrix.table import MatrixRow, MatrixTable
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED
-from weaklink.harness.report.plots.figures import (
-    create_figure,
-    save_figure,
-    use_plot_style,
-    wrap_to_width,
-)
+from weaklink.harness.report.plots.figures import create_figure, save_figure, use_plot_style
+from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.results.matrix_record import MatrixRun
 
 if TYPE_CHECKING:
@@ -59,7 +55,7 @@ _CAVEAT_MARKERS = {_NOT_PASSED: "x", _NO_ANOMALY: "X", _ANOMALY: "s", _UNSERVED:
 def plot_matrix(table: MatrixTable, path: Path) -> None:
     """Save the plot of a matrix as SVG at `path`, and as PNG next to it."""
     with use_plot_style():
-        save_figure(draw_matrix(table), path, png=True)
+        save_figure(draw_matrix(table), path)
 
 
 def draw_matrix(table: MatrixTable) -> Figure:
@@ -352,11 +348,10 @@ def _create_titled_figure(
     table: MatrixTable, width: float, height: float, notes: Sequence[str]
 ) -> Figure:
     """Create a figure with `height` points for its axes, between the plan's title and `notes`."""
-    title = wrap_to_width(
-        sanitize_line(table.record.title or table.record.plan), width - 20, 13, max_lines=4
-    )
+    name = sanitize_line(table.record.title or table.record.plan)
+    title = Font(13).wrap(name, width - 20, max_lines=4)
     text = sanitize_line(" ".join([f"{table.describe_size()}.", *notes])).replace("`", "")
-    caption = wrap_to_width(text, width - 30, 8, max_lines=6)
+    caption = Font(8).wrap(text, width - 30, max_lines=6)
     figure = create_figure(width, height + 20 * len(title) + 12 * len(caption) + 10)
     figure.set_layout_engine("constrained", h_pad=0.08, w_pad=0.1)
     figure.suptitle("\n".join(title), x=10 / width, ha="left", fontsize=13)

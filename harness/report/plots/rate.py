@@ -14,10 +14,9 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.report.fault_bands import find_activity_end
-from weaklink.harness.report.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.figures import OUTCOME_LABELS
+from weaklink.harness.report.palette import OUTCOME_COLORS, OUTCOME_LABELS
 from weaklink.harness.report.plots.latency import LatencySeries, group_into_series
-from weaklink.harness.report.plots.svg import Point
+from weaklink.harness.report.plots.shapes import Point, ShapeStyle
 from weaklink.harness.report.plots.time_chart import (
     ChartPanel,
     TimeChart,
@@ -114,4 +113,4 @@ def _draw_stacked_rates(
             corners += [(chart.time_to_x(edge * bin_width), y) for edge in (i, i + 1)]
             stack_heights[i] -= counts[i, outcome]
         last_x, _ = corners[-1]
-        chart.add_polygon([*corners, (last_x, panel.bottom)], color)
+        chart.add_polygon([*corners, (last_x, panel.bottom)], ShapeStyle(color))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.formatting import (
@@ -18,20 +18,18 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.values import value_key
 from weaklink.harness.report import fault_bands
-from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, OUTCOME_COLORS, RED, TEXT_COLOR
+from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, OUTCOME_COLORS, RED
 from weaklink.harness.report.plots.anomaly import WIDTH
-from weaklink.harness.report.plots.figures import (
-    add_point_axes,
-    create_figure,
-    save_figure,
-    use_plot_style,
-    wrap_to_width,
+from weaklink.harness.report.plots.fault_strips import (
+    STRIP_HEIGHT,
+    draw_fault_shading,
+    draw_fault_strips,
 )
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import Area
+from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
 from weaklink.nemesis.recorded.intervals import EPISODE_KIND, FaultInterval, select_faults
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
 
 ELEMENTS_TITLE = "Acknowledged elements are missing at the end of the run (lost writes)"
 STATES_TITLE = "The replicas ended with different data (divergence)"
@@ -44,12 +42,18 @@ _RIGHT = WIDTH - _MARGIN
 _HEADER_HEIGHT = 72.0
 _LANE_HEIGHT = 46.0
 _LABEL_WIDTH = _LEFT - _MARGIN - 8
-_LINE_HEIGHT = 14.0
-_ROW_PADDING = 10.0
+_CELL_PADDING = 5.0
 _MAX_LINES = 8  # Of a name or a cell.
 _MAX_STRIPS_PER_KIND = 3
 _MAX_ROWS = 16
 _MAX_RECORD_LENGTH = 3  # Short lists of equal length may be records, such as [version, value].
+_TITLE_FONT = Font(15, weight="bold")
+_DESCRIPTION_FONT = Font(11)
+_NAME_FONT = Font(10, weight="bold")
+_VALUE_FONT = Font(10)
+_DEVIATION_FONT = Font(10, RED, "bold")
+_NOTE_FONT = Font(9, MUTED_COLOR)
+_LOSS_FONT = Font(9, RED)
 
 
 class ReplicaElements(NamedTuple):
@@ -57,12 +61,6 @@ class ReplicaElements(NamedTuple):
 
     present: list[Nanos]
     missing: list[Nanos]
-
-
-class _TableCell(NamedTuple):
-    x: float
-    lines: list[str]
-    deviates: bool
 
 
 def sort_elements_by_replica(history: History) -> dict[NodeId, ReplicaElements]:
@@ -116,8 +114,8 @@ def plot_elements(
     faults = fault_bands.select_overlapping(faults, 0, end)
     fault_rows = _pack_by_kind(faults)
     names = [_wrap(node or "the system", _LABEL_WIDTH) for node in replicas]
-    lane_height = _LANE_HEIGHT + _LINE_HEIGHT * (max(map(len, names)) - 1)
-    top = _HEADER_HEIGHT + fault_bands.STRIP_HEIGHT * len(fault_rows) + 4
+    lane_height = _LANE_HEIGHT + _NAME_FONT.line_height * (max(map(len, names)) - 1)
+    top = _HEADER_HEIGHT + STRIP_HEIGHT * len(fault_rows) + 4
     bottom = top + lane_height * len(replicas)
 
     def time_to_x(time: float) -> float:
@@ -125,41 +123,38 @@ def plot_elements(
 
     def draw_elements(times: Iterable[Nanos], y: float, reach: float, color: str) -> None:
         xs = sorted({round(time_to_x(time)) for time in times})
-        axes.vlines(xs, y - reach, y + reach, color=color, lw=1.5)
+        sketch.add_lines([((x, y - reach), (x, y + reach)) for x in xs], color, 1.5)
 
-    with use_plot_style():
-        figure = create_figure(WIDTH, bottom + 46)
-        axes = add_point_axes(figure, 0, 0, WIDTH, bottom + 46)
-        note = (
-            "Each line is an element whose addition was acknowledged. The replica's "
-            "final read returned the blue ones, and lacked the taller red ones."
-        )
-        _draw_header(axes, ELEMENTS_TITLE, note)
-        fault_bands.draw_fault_strips(axes, fault_rows, time_to_x, _LEFT, _RIGHT, _HEADER_HEIGHT)
-        for index, row in enumerate(fault_rows):
-            y = _HEADER_HEIGHT + (index + 0.5) * fault_bands.STRIP_HEIGHT
-            kind = fault_bands.name_row(row)
-            if select_faults(row) and not _has_episodes(faults):
-                kind = sanitize_line(row[0].kind)
-            axes.text(_MARGIN, y, kind, color=MUTED_COLOR, va="center")
-        fault_bands.draw_fault_shading(axes, faults, time_to_x, (_LEFT, _RIGHT), (top, bottom))
-        for lane, (present, missing) in enumerate(replicas.values()):
-            y = top + (lane + 0.5) * lane_height
-            count_y = y + 4 + _LINE_HEIGHT * len(names[lane]) / 2
-            _draw_lines(
-                axes, _MARGIN, count_y - _LINE_HEIGHT * len(names[lane]), names[lane], "bold"
-            )
-            count = f"lacks {len(missing):,} of {len(present) + len(missing):,}"
-            axes.text(_MARGIN, count_y, count, color=RED if missing else MUTED_COLOR)
-            draw_elements(present, y, 10, OUTCOME_COLORS["ok"])
-            draw_elements(missing, y, 17, RED)
+    sketch = Sketch(WIDTH, bottom + 46)
+    note = (
+        "Each line is an element whose addition was acknowledged. The replica's "
+        "final read returned the blue ones, and lacked the taller red ones."
+    )
+    _draw_header(sketch, ELEMENTS_TITLE, note)
+    strips = Area(_LEFT, _HEADER_HEIGHT, _RIGHT, top)
+    draw_fault_strips(sketch, fault_rows, time_to_x, strips, may_truncate=False)
+    for index, row in enumerate(fault_rows):
+        kind = fault_bands.name_row(row)
+        if select_faults(row) and not _has_episodes(faults):
+            kind = sanitize_line(row[0].kind)
+        sketch.add_label((_MARGIN, strips.top + (index + 0.5) * STRIP_HEIGHT), kind, _NOTE_FONT)
+    draw_fault_shading(sketch, faults, time_to_x, Area(_LEFT, top, _RIGHT, bottom))
+    for lane, (present, missing) in enumerate(replicas.values()):
+        y = top + (lane + 0.5) * lane_height
+        name_top = y - _NAME_FONT.line_height * (len(names[lane]) + 1) / 2
+        count_top = _draw_lines(sketch, _MARGIN, name_top, names[lane], _NAME_FONT)
+        count = f"lacks {len(missing):,} of {len(present) + len(missing):,}"
+        sketch.add_text(_MARGIN, count_top, count, _LOSS_FONT if missing else _NOTE_FONT)
+        draw_elements(present, y, 10, OUTCOME_COLORS["ok"])
+        draw_elements(missing, y, 17, RED)
 
-        axes.hlines(bottom, _LEFT, _RIGHT, color=GRID_COLOR, lw=0.8)
-        style: dict[str, Any] = {"ha": "center", "color": MUTED_COLOR}
-        for seconds in choose_ticks(0, end / SECOND, 12):
-            axes.text(time_to_x(seconds * SECOND), bottom + 14, format_tick(seconds), **style)
-        axes.text((_LEFT + _RIGHT) / 2, bottom + 31, "time of the acknowledgment (s)", **style)
-        save_figure(figure, path, png=png)
+    sketch.add_line([(_LEFT, bottom), (_RIGHT, bottom)], GRID_COLOR, 0.8)
+    for seconds in choose_ticks(0, end / SECOND, 12):
+        position = (time_to_x(seconds * SECOND), bottom + 11)
+        sketch.add_label(position, format_tick(seconds), _NOTE_FONT, "middle")
+    position = ((_LEFT + _RIGHT) / 2, bottom + 28)
+    sketch.add_label(position, "time of the acknowledgment (s)", _NOTE_FONT, "middle")
+    sketch.save(path, png=png)
 
 
 def _has_episodes(bands: Sequence[FaultInterval]) -> bool:
@@ -226,45 +221,43 @@ def plot_states(path: Path, states: Mapping[NodeId, Any], *, png: bool) -> None:
     rows = tabulate_differences(list(states.values()))
     shown = list(rows.items())[:_MAX_ROWS]
     column_width = (_RIGHT - _LEFT) / len(states)
-    table = []
-    for key, cells in [("key", [(node, False) for node in states]), *shown]:
-        row = [_TableCell(_MARGIN, _wrap(key, _LABEL_WIDTH), deviates=False)]
-        for column, (text, deviates) in enumerate(cells):
-            lines = _wrap(text, column_width - 8)
-            row.append(_TableCell(_LEFT + column * column_width, lines, deviates))
-        table.append(row)
-    heights = [_ROW_PADDING + _LINE_HEIGHT * max(len(cell.lines) for cell in row) for row in table]
-    height = _HEADER_HEIGHT + sum(heights) + _MARGIN
+    sketch = Sketch(WIDTH)
 
-    with use_plot_style():
-        figure = create_figure(WIDTH, height)
-        axes = add_point_axes(figure, 0, 0, WIDTH, height)
-        note = "These keys differ. A value is red unless most replicas have it."
-        if len(shown) < len(rows):
-            note += f" Only the first {len(shown)} of {len(rows):,} are shown."
-        _draw_header(axes, STATES_TITLE, note)
-        top = _HEADER_HEIGHT
-        for row, row_height in zip(table, heights, strict=True):
-            for x, lines, deviates in row:
-                weight = "bold" if deviates or row is table[0] else "normal"
-                _draw_lines(axes, x, top + 16, lines, weight, RED if deviates else TEXT_COLOR)
-            top += row_height
-            axes.hlines(top, _MARGIN, _RIGHT, color=GRID_COLOR, lw=0.6)
-        save_figure(figure, path, png=png)
+    def draw_row(top: float, key: tuple[str, Font], cells: Sequence[tuple[str, Font]]) -> float:
+        """Add a row of texts with a line below them, and return where it ends."""
+        columns = [(_MARGIN, _LABEL_WIDTH)]
+        columns += [(_LEFT + index * column_width, column_width - 8) for index in range(len(cells))]
+        bottom = _CELL_PADDING + max(
+            _draw_lines(sketch, left, top + _CELL_PADDING, _wrap(text, width), font)
+            for (left, width), (text, font) in zip(columns, [key, *cells], strict=True)
+        )
+        sketch.add_line([(_MARGIN, bottom), (_RIGHT, bottom)], GRID_COLOR, 0.6)
+        return bottom
+
+    note = "These keys differ. A value is red unless most replicas have it."
+    if len(shown) < len(rows):
+        note += f" Only the first {len(shown)} of {len(rows):,} are shown."
+    _draw_header(sketch, STATES_TITLE, note)
+    y = draw_row(_HEADER_HEIGHT, ("key", _NAME_FONT), [(node, _NAME_FONT) for node in states])
+    for key, values in shown:
+        cells = [(text, _DEVIATION_FONT if deviates else _VALUE_FONT) for text, deviates in values]
+        y = draw_row(y, (key, _VALUE_FONT), cells)
+    sketch.height = y + _MARGIN
+    sketch.save(path, png=png)
 
 
 def _wrap(text: str, width: float) -> list[str]:
-    return wrap_to_width(sanitize_line(text), width, 10, _MAX_LINES, weight="bold")
+    return _NAME_FONT.wrap(sanitize_line(text), width, _MAX_LINES)
 
 
-def _draw_lines(
-    axes: Axes, x: float, y: float, lines: Sequence[str], weight: str, color: str = TEXT_COLOR
-) -> None:
-    """Draw lines of text, the first of them on the baseline `y`."""
-    for index, line in enumerate(lines):
-        axes.text(x, y + index * _LINE_HEIGHT, line, size=10, weight=weight, color=color)
+def _draw_lines(sketch: Sketch, left: float, top: float, lines: Sequence[str], font: Font) -> float:
+    """Add lines of text, and return the y coordinate of their end."""
+    for line in lines:
+        sketch.add_text(left, top, line, font)
+        top += font.line_height
+    return top
 
 
-def _draw_header(axes: Axes, title: str, note: str) -> None:
-    axes.text(_MARGIN, 27, title, size=15, weight="bold", va="center")
-    axes.text(_MARGIN, 51, note, size=11, va="center")
+def _draw_header(sketch: Sketch, title: str, note: str) -> None:
+    sketch.add_label((_MARGIN, 27), title, _TITLE_FONT)
+    sketch.add_label((_MARGIN, 51), note, _DESCRIPTION_FONT)

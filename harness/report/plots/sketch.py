@@ -1,89 +1,73 @@
-"""Collect the shapes of a figure before it is drawn, so that its size can follow from its content.
+"""Collect the shapes of a plot, and save them as SVG or PNG.
 
-Coordinates are in points, from the top left corner. Later boxes cover earlier ones, lines are drawn
-above shading and below other boxes, and text is drawn last.
+Coordinates are in points, from the top left corner. There are four layers, from the bottom: the
+background, the lines, the boxes and polygons, and the text. Within each, later shapes cover earlier
+ones. A box can therefore be added after its text, whose size it follows.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from math import dist
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
 
-from msgspec import Struct
+from markupsafe import Markup
 
-from weaklink.harness.report.palette import TEXT_COLOR
-from weaklink.harness.report.plots.figures import measure_text, wrap_to_width
+from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import (
+    Area,
+    BarsShape,
+    BoxShape,
+    DotsShape,
+    LinesShape,
+    OperationShape,
+    Point,
+    PolygonShape,
+    Shape,
+    ShapeStyle,
+    TextAnchor,
+    TextShape,
+)
+from weaklink.harness.report.plots.svg import format_svg_element, format_svg_file
+from weaklink.harness.results.run_directory import write_atomic
 
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-
-Point = tuple[float, float]
-_LINE_SPACING = 1.4  # As a multiple of the font size.
-_CENTER_TO_BASELINE = 0.33  # As a fraction of the font size.
 _TEXT_CLEARANCE = 2.5
-_DASHES = (0, (3, 2))
-
-
-class Area(Struct, frozen=True):
-    """A rectangle."""
-
-    left: float
-    top: float
-    right: float
-    bottom: float
-
-
-class Font(Struct, frozen=True):
-    """The size, color and weight of a text."""
-
-    size: float
-    color: str = TEXT_COLOR
-    weight: str = "normal"
-
-    @property
-    def line_height(self) -> float:
-        return self.size * _LINE_SPACING
-
-    def measure(self, text: str) -> float:
-        return measure_text(text, self.size, self.weight)
-
-    def wrap(self, text: str, width: float) -> list[str]:
-        return wrap_to_width(text, width, self.size, weight=self.weight)
-
-
-class ShapeStyle(Struct, frozen=True):
-    """The fill and the border of a shape."""
-
-    fill: str
-    border: str = "none"
-    border_width: float = 0.0
-    is_dashed: bool = False
-
-    def to_patch_options(self) -> dict[str, Any]:
-        return {
-            "facecolor": self.fill,
-            "edgecolor": self.border,
-            "linewidth": self.border_width,
-            "linestyle": _DASHES if self.is_dashed else "solid",
-            "zorder": 2,
-        }
+_CORNER_RADIUS = 3.0
 
 
 class Sketch:
-    """Text, shapes and lines that have positions, and that `draw` adds to a figure."""
+    """A plot that is being drawn. Its text may be untrusted.
 
-    def __init__(self) -> None:
-        self._texts: list[tuple[Area, str, Font]] = []
-        self._shapes: list[tuple[Area | Sequence[Point], ShapeStyle]] = []
-        self._shading: list[tuple[Area, str]] = []
-        self._lines: list[tuple[Sequence[Point], str, float]] = []
+    Attributes:
+        width: The width, in points.
+        height: The height. Set it at the end, if it follows from the content.
+    """
+
+    def __init__(self, width: float = 0.0, height: float = 0.0) -> None:
+        self.width = width
+        self.height = height
+        self._background: list[Shape] = []
+        self._lines: list[Shape] = []
+        self._boxes: list[Shape] = []
+        self._texts: list[TextShape] = []
+
+    @property
+    def shapes(self) -> list[Shape]:
+        """All shapes, in the order in which they are painted."""
+        return [*self._background, *self._lines, *self._boxes, *self._texts]
+
+    def add_label(
+        self, position: Point, text: str, font: Font, anchor: TextAnchor = "start"
+    ) -> None:
+        """Add one line of text, whose `anchor` and vertical center are at `position`."""
+        if text:
+            self._texts.append(TextShape(*position, strip_control_chars(text), font, anchor))
 
     def add_text(self, left: float, top: float, text: str, font: Font) -> float:
         """Add one line of text, and return the x coordinate of its end."""
-        area = Area(left, top, left + font.measure(text), top + font.line_height)
-        self._texts.append((area, text, font))
-        return area.right
+        self.add_label((left, top + font.line_height / 2), text, font)
+        return left + font.measure(text)
 
     def add_paragraph(self, left: float, top: float, width: float, text: str, font: Font) -> float:
         """Add text on as many lines as it needs, and return the y coordinate of its end."""
@@ -92,21 +76,47 @@ class Sketch:
             top += font.line_height
         return top
 
+    def add_background(self, area: Area, style: ShapeStyle) -> None:
+        """Add a rectangle below the lines."""
+        self._background.append(BoxShape(area, style))
+
+    def add_operation(self, op: int, part: Sketch) -> None:
+        """Add `part` to the background, as the operation with the invocation index `op`."""
+        self._background.append(OperationShape(op, part.shapes))
+
     def add_box(self, area: Area, style: ShapeStyle) -> None:
         """Add a rectangle with rounded corners."""
-        self._shapes.append((area, style))
+        self._boxes.append(BoxShape(area, style, min(_CORNER_RADIUS, area.width / 2.2)))
 
     def add_polygon(self, corners: Sequence[Point], style: ShapeStyle) -> None:
-        self._shapes.append((corners, style))
+        self._boxes.append(PolygonShape(corners, style))
 
-    def add_shading(self, area: Area, color: str) -> None:
-        """Tint the background of an area."""
-        self._shading.append((area, color))
+    def add_line(
+        self, points: Sequence[Point], color: str, width: float, dashes: tuple[float, ...] = ()
+    ) -> None:
+        """Add a line. `dashes` has the lengths of a dash and a gap, as multiples of `width`."""
+        self._lines.append(LinesShape([points], color, width, dashes))
 
-    def add_line(self, points: Sequence[Point], color: str, width: float) -> None:
-        self._lines.append((points, color, width))
+    def add_lines(self, lines: Iterable[Sequence[Point]], color: str, width: float) -> None:
+        """Add a separate line through each sequence of points."""
+        if lines := list(lines):
+            self._lines.append(LinesShape(lines, color, width))
 
-    def add_arrow(self, points: Sequence[Point], color: str, width: float) -> None:
+    def add_bars(
+        self, bars: Sequence[tuple[float, float, float]], color: str, height: float
+    ) -> None:
+        """Add a horizontal bar for each `(left, right, y of the center)`, among the lines."""
+        if bars:
+            self._lines.append(BarsShape(bars, color, height))
+
+    def add_dots(self, centers: Sequence[Point], color: str, diameter: float) -> None:
+        """Add a dot around each center, among the lines."""
+        if centers:
+            self._lines.append(DotsShape(centers, color, diameter))
+
+    def add_arrow(
+        self, points: Sequence[Point], color: str, width: float, dashes: tuple[float, ...] = ()
+    ) -> None:
         """Add a line through `points` that ends in an arrowhead."""
         (from_x, from_y), (tip_x, tip_y) = points[-2:]
         head_length = 4 * width
@@ -115,7 +125,7 @@ class Sketch:
         dy = (tip_y - from_y) * scale
         base_x = tip_x - dx
         base_y = tip_y - dy
-        self.add_line([*points[:-1], (base_x, base_y)], color, width)
+        self.add_line([*points[:-1], (base_x, base_y)], color, width, dashes)
         corners = [
             points[-1],
             (base_x - dy / 2, base_y + dx / 2),
@@ -123,51 +133,30 @@ class Sketch:
         ]
         self.add_polygon(corners, ShapeStyle(color))
 
-    def add_guide(self, x: float, top: float, bottom: float, color: str) -> None:
-        """Add a thin vertical line that is interrupted by the text that has been added so far."""
+    def add_guide(
+        self, x: float, top: float, bottom: float, color: str, width: float = 0.6
+    ) -> None:
+        """Add a vertical line that is interrupted by the text that has been added so far."""
         obstacles = sorted(
-            (area.top, area.bottom)
-            for area, _, _ in self._texts
-            if area.left - _TEXT_CLEARANCE <= x <= area.right + _TEXT_CLEARANCE
-            if area.top < bottom
+            (text.top, text.bottom)
+            for text in self._texts
+            if text.bottom > top and text.top < bottom and text.spans(x, _TEXT_CLEARANCE)
         )
+        pieces = []
         for obstacle_top, obstacle_bottom in [*obstacles, (bottom, bottom)]:
             if obstacle_top - top > _TEXT_CLEARANCE:
-                self.add_line([(x, top), (x, obstacle_top)], color, 0.6)
+                pieces.append([(x, top), (x, obstacle_top)])
             top = max(top, obstacle_bottom)
+        self.add_lines(pieces, color, width)
 
-    def draw(self, axes: Axes) -> None:
-        """Add everything to axes from `add_point_axes`."""
-        from matplotlib.collections import LineCollection
-        from matplotlib.patches import Polygon, Rectangle
+    def save(self, path: Path, *, png: bool = False) -> None:
+        """Save the plot as SVG at `path`, and as PNG with the same stem if `png` is true."""
+        write_atomic(path, format_svg_file(self.shapes, self.width, self.height).encode())
+        if png:
+            from weaklink.harness.report.plots.png import render_png
 
-        for area, color in self._shading:
-            size = (area.right - area.left, area.bottom - area.top)
-            axes.add_artist(Rectangle((area.left, area.top), *size, fc=color, alpha=0.8, zorder=0))
-        if self._lines:
-            points, colors, widths = zip(*self._lines, strict=True)
-            lines = LineCollection(points, colors=colors, linewidths=widths, zorder=1)
-            axes.add_collection(lines, autolim=False)
-        for outline, style in self._shapes:
-            if isinstance(outline, Area):
-                axes.add_artist(_make_rounded_box(outline, style))
-            else:
-                axes.add_artist(Polygon(outline, **style.to_patch_options()))
-        for area, text, font in self._texts:
-            baseline = (area.top + area.bottom) / 2 + font.size * _CENTER_TO_BASELINE
-            axes.text(
-                area.left, baseline, text, size=font.size, color=font.color, weight=font.weight
-            )
+            write_atomic(path.with_suffix(".png"), render_png(self.shapes, self.width, self.height))
 
-
-def _make_rounded_box(area: Area, style: ShapeStyle) -> Any:
-    from matplotlib.patches import FancyBboxPatch
-
-    width = area.right - area.left
-    return FancyBboxPatch(
-        (area.left, area.top),
-        width,
-        area.bottom - area.top,
-        boxstyle=f"round,pad=0,rounding_size={min(3.0, width / 2.2):.2f}",
-        **style.to_patch_options(),
-    )
+    def to_html(self, label: str) -> Markup:
+        """Return an SVG element with a pixel for each point, which screen readers call `label`."""
+        return format_svg_element(self.shapes, self.width, self.height, label)

@@ -1,94 +1,123 @@
-"""Write simple SVG drawings directly, because importing Matplotlib costs as much as a short run.
+"""Write shapes as SVG, without Matplotlib, whose import costs as much as a short run.
 
-Coordinates are in points, from the top left corner. Later shapes cover earlier ones.
+Text stays text, so that it can be searched and selected. The output has no style sheet, script or
+ID, so a page can embed it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from pathlib import Path
-from typing import Literal
 
-from markupsafe import escape
+from markupsafe import Markup, escape
 
-from weaklink.harness.history.formatting import strip_control_chars
-from weaklink.harness.report.palette import MUTED_COLOR
-from weaklink.harness.results.run_directory import write_atomic
+from weaklink.harness.report.plots.fonts import MONOSPACED_FAMILIES, PROPORTIONAL_FAMILIES
+from weaklink.harness.report.plots.shapes import (
+    DASHES,
+    NO_COLOR,
+    BarsShape,
+    BoxShape,
+    DotsShape,
+    LinesShape,
+    OperationShape,
+    Point,
+    PolygonShape,
+    Shape,
+    ShapeStyle,
+    TextShape,
+)
 
-Point = tuple[float, float]
-_STYLE = "text { font-family: 'DejaVu Sans', Verdana, sans-serif } path { fill: none }"
-_CENTER_TO_BASELINE = 0.33  # As a fraction of the font size.
+_PROPORTIONAL_FONT = ", ".join([*PROPORTIONAL_FAMILIES, "sans-serif"])
+_MONOSPACED_FONT = ", ".join([*MONOSPACED_FAMILIES, "monospace"])
 
 
-class SvgDrawing:
-    """A drawing with a white background."""
+def format_svg_file(shapes: Iterable[Shape], width: float, height: float) -> str:
+    """Format a document with a white background. Its size is in points."""
+    return (
+        f'<svg width="{width:g}pt" height="{height:g}pt" viewBox="0 0 {width:g} {height:g}" '
+        'xmlns="http://www.w3.org/2000/svg" version="1.1">\n'
+        "<defs/>\n"
+        f'<rect width="{width:g}" height="{height:g}" fill="white"/>\n'
+        f"{_format_content(shapes)}\n</svg>\n"
+    )
 
-    def __init__(self, width: float, height: float) -> None:
-        self._elements = [
-            f'<svg width="{width:g}pt" height="{height:g}pt" viewBox="0 0 {width:g} {height:g}" '
-            'xmlns="http://www.w3.org/2000/svg" version="1.1">',
-            f"<defs><style>{_STYLE}</style></defs>",
-        ]
-        self.add_rectangle((0, 0), (width, height), "white")
 
-    def add_rectangle(
-        self, top_left: Point, bottom_right: Point, color: str, opacity: float = 1.0
-    ) -> None:
-        left, top = top_left
-        right, bottom = bottom_right
-        self.add_polygon([top_left, (right, top), bottom_right, (left, bottom)], color, opacity)
+def format_svg_element(shapes: Iterable[Shape], width: float, height: float, label: str) -> Markup:
+    """Format an element for a page. Its size is in pixels, and screen readers call it `label`."""
+    return Markup(
+        f'<svg width="{width:g}" height="{height:g}" viewBox="0 0 {width:g} {height:g}" '
+        f'role="group" aria-label="{escape(label)}">{_format_content(shapes)}</svg>'
+    )
 
-    def add_polygon(self, corners: Iterable[Point], color: str, opacity: float = 1.0) -> None:
-        self._elements.append(
-            f'<polygon points="{_format_points(corners)}" fill="{color}" opacity="{opacity:g}"/>'
-        )
 
-    def add_line(self, start: Point, end: Point, color: str, width: float) -> None:
-        self.add_lines([(start, end)], color, width)
+def _format_content(shapes: Iterable[Shape]) -> str:
+    return _format_group(f'font-family="{_PROPORTIONAL_FONT}" fill="none"', shapes)
 
-    def add_lines(self, lines: Iterable[Iterable[Point]], color: str, width: float) -> None:
-        """Draw a separate line through each sequence of points."""
-        commands = [f"M{_format_points(line)}" for line in lines]
-        self._add_path(commands, color, width, "butt")
 
-    def add_bars(
-        self, bars: Iterable[tuple[float, float, float]], color: str, height: float
-    ) -> None:
-        """Draw a horizontal bar for each `(left, right, y of the center)`."""
-        commands = [f"M{left:.1f} {y:.1f}H{right:.1f}" for left, right, y in bars]
-        self._add_path(commands, color, height, "butt")
+def _format_group(attributes: str, shapes: Iterable[Shape]) -> str:
+    return "\n".join([f"<g {attributes}>", *map(_format_shape, shapes), "</g>"])
 
-    def add_dots(self, centers: Iterable[Point], color: str, diameter: float) -> None:
-        # A line of no length with round ends takes a third of the space of a <circle>.
-        self._add_path([f"M{x:.1f} {y:.1f}h0" for x, y in centers], color, diameter, "round")
 
-    def add_text(
-        self,
-        position: Point,
-        text: str,
-        size: float,
-        color: str = MUTED_COLOR,
-        *,
-        anchor: Literal["start", "middle", "end"] = "start",
-        weight: Literal["normal", "bold"] = "normal",
-    ) -> None:
-        """Draw a line of untrusted text, vertically centered on `position`."""
-        x, y = position
-        self._elements.append(
-            f'<text x="{x:.1f}" y="{y + size * _CENTER_TO_BASELINE:.1f}" font-size="{size:g}" '
-            f'fill="{color}" text-anchor="{anchor}" font-weight="{weight}">'
-            f"{escape(strip_control_chars(text))}</text>"
-        )
-
-    def save(self, path: Path) -> None:
-        write_atomic(path, "\n".join([*self._elements, "</svg>\n"]).encode())
-
-    def _add_path(self, commands: list[str], color: str, width: float, line_cap: str) -> None:
-        if commands:
-            self._elements.append(
-                f'<path d="{"".join(commands)}" stroke="{color}" stroke-width="{width:g}" '
-                f'stroke-linecap="{line_cap}"/>'
+def _format_shape(shape: Shape) -> str:
+    match shape:
+        case TextShape():
+            return _format_text(shape)
+        case BoxShape(area, style, radius):
+            rounding = f' rx="{radius:.1f}"' if radius else ""
+            return (
+                f'<rect x="{area.left:.1f}" y="{area.top:.1f}" width="{area.width:.1f}" '
+                f'height="{area.height:.1f}"{rounding} {_format_style(style)}/>'
             )
+        case PolygonShape(corners, style):
+            return f'<polygon points="{_format_points(corners)}" {_format_style(style)}/>'
+        case LinesShape(lines, color, width, dashes):
+            path = "".join([f"M{_format_points(line)}" for line in lines])
+            return f'<path d="{path}" {_format_stroke(color, width, dashes)}/>'
+        case BarsShape(bars, color, height):
+            path = "".join([f"M{left:.1f} {y:.1f}H{right:.1f}" for left, right, y in bars])
+            return f'<path d="{path}" {_format_stroke(color, height)}/>'
+        case DotsShape(centers, color, diameter):
+            # A line of no length with round ends takes a third of the space of a <circle>.
+            path = "".join([f"M{x:.1f} {y:.1f}h0" for x, y in centers])
+            return f'<path d="{path}" {_format_stroke(color, diameter)} stroke-linecap="round"/>'
+        case OperationShape(op, shapes):
+            return _format_group(f'data-op="{op:d}" tabindex="0" role="button"', shapes)
+
+
+def _format_text(shape: TextShape) -> str:
+    font = shape.font
+    attributes = (
+        f'x="{shape.x:.1f}" y="{shape.baseline:.1f}" font-size="{font.size:.3g}" '
+        f'fill="{font.color}"'
+    )
+    if shape.anchor != "start":
+        attributes += f' text-anchor="{shape.anchor}"'
+    if font.weight != "normal":
+        attributes += f' font-weight="{font.weight}"'
+    if font.is_monospaced:
+        # Each character is where the layout assumes, whichever font the browser has.
+        attributes += (
+            f' font-family="{_MONOSPACED_FONT}" xml:space="preserve"'
+            f' textLength="{font.measure(shape.text):.1f}"'
+        )
+    return f"<text {attributes}>{escape(shape.text)}</text>"
+
+
+def _format_style(style: ShapeStyle) -> str:
+    attributes = f'fill="{style.fill}"'
+    if style.border != NO_COLOR:
+        dashes = DASHES if style.is_dashed else ()
+        attributes += f" {_format_stroke(style.border, style.border_width, dashes)}"
+    if style.opacity < 1:
+        attributes += f' opacity="{style.opacity:g}"'
+    return attributes
+
+
+def _format_stroke(color: str, width: float, dashes: tuple[float, ...] = ()) -> str:
+    attributes = f'stroke="{color}" stroke-width="{width:.3g}"'
+    if dashes:
+        lengths = " ".join(f"{length * width:.1f}" for length in dashes)
+        attributes += f' stroke-dasharray="{lengths}"'
+    return attributes
 
 
 def _format_points(points: Iterable[Point]) -> str:

@@ -9,10 +9,16 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.report import fault_bands
-from weaklink.harness.report.palette import GRID_COLOR, TEXT_COLOR, get_fault_color
-from weaklink.harness.report.plots.figures import measure_text, truncate_to_width
-from weaklink.harness.report.plots.svg import Point, SvgDrawing
-from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
+from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, TEXT_COLOR
+from weaklink.harness.report.plots.fault_strips import (
+    STRIP_HEIGHT,
+    draw_fault_shading,
+    draw_fault_strips,
+)
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import Area, Point, ShapeStyle
+from weaklink.harness.report.plots.sketch import Sketch
+from weaklink.nemesis.recorded.intervals import FaultInterval
 
 WIDTH = 1008.0  # All lengths are in points.
 LEFT = 70.0
@@ -24,6 +30,9 @@ _TICK_LENGTH = 3.0
 _MAX_STRIPS = 10
 _KEY_LINE_HEIGHT = 12.0
 _MAX_KEY_LINES = 4
+_TITLE_FONT = Font(11, weight="bold")
+_NOTE_FONT = Font(8.5, MUTED_COLOR)
+_LABEL_FONT = Font(8, MUTED_COLOR)
 
 
 class ChartPanel(Struct, frozen=True):
@@ -37,8 +46,8 @@ class ChartPanel(Struct, frozen=True):
         return self.bottom - fraction * (self.bottom - self.top)
 
 
-class TimeChart(SvgDrawing):
-    """A drawing with empty panels, whose x axis is the time since the start of the run.
+class TimeChart(Sketch):
+    """A sketch with empty panels, whose x axis is the time since the start of the run.
 
     Args:
         title: The heading.
@@ -68,7 +77,7 @@ class TimeChart(SvgDrawing):
         fault_rows = fault_bands.pack_into_rows(faults)[:_MAX_STRIPS]
 
         self.panels: list[ChartPanel] = []
-        top = _HEADER_HEIGHT + fault_bands.STRIP_HEIGHT * len(fault_rows) + 2
+        top = _HEADER_HEIGHT + STRIP_HEIGHT * len(fault_rows) + 2
         for height in heights:
             self.panels.append(ChartPanel(top, top + height))
             top += height + _PANEL_GAP
@@ -77,9 +86,12 @@ class TimeChart(SvgDrawing):
         key_top = self.panels[-1].bottom + _FOOTER_HEIGHT
         super().__init__(WIDTH, key_top + _KEY_LINE_HEIGHT * len(key_lines))
         self._draw_header(title, note, legend)
-        self._draw_fault_strips(fault_rows)
+        strips = Area(LEFT, _HEADER_HEIGHT, RIGHT, self.panels[0].top)
+        draw_fault_strips(self, fault_rows, self.time_to_x, strips, may_truncate=True)
         for panel in self.panels:
-            self._shade_faults(panel, faults)
+            draw_fault_shading(
+                self, faults, self.time_to_x, Area(LEFT, panel.top, RIGHT, panel.bottom)
+            )
         self._draw_time_axis()
         if key_lines:
             self._draw_episode_key(key_lines, key_top, fault_rows)
@@ -95,8 +107,8 @@ class TimeChart(SvgDrawing):
     def draw_y_axis(self, ticks: Iterable[tuple[float, str]], *, grid: bool = True) -> None:
         """Draw a tick for each `(y, label)`, and with `grid`, a line across the panel."""
         for y, label in ticks:
-            self.add_line((LEFT - _TICK_LENGTH, y), (RIGHT if grid else LEFT, y), GRID_COLOR, 0.4)
-            self.add_text((LEFT - 2 * _TICK_LENGTH, y), label, 8, anchor="end")
+            self.add_line([(LEFT - _TICK_LENGTH, y), (RIGHT if grid else LEFT, y)], GRID_COLOR, 0.4)
+            self.add_label((LEFT - 2 * _TICK_LENGTH, y), label, _LABEL_FONT, anchor="end")
 
     def draw_panel_title(self, panel: ChartPanel, text: str) -> None:
         self.draw_callout((LEFT + 5, panel.top + 9), text, TEXT_COLOR)
@@ -104,34 +116,22 @@ class TimeChart(SvgDrawing):
     def draw_callout(self, position: Point, text: str, color: str) -> None:
         """Draw bold text on a light box: to the right of `position` if it fits, or else left."""
         x, y = position
-        text = truncate_to_width(text, RIGHT - LEFT - 10, 8.5, "bold")
-        width = measure_text(text, 8.5, "bold")
+        font = Font(8.5, color, "bold")
+        text = font.truncate(text, RIGHT - LEFT - 10)
+        width = font.measure(text)
         if x + width > RIGHT:
             x -= width + 8
-        self.add_rectangle((x - 2, y - 6), (x + width + 2, y + 6), "white", 0.8)
-        self.add_text((x, y), text, 8.5, color, weight="bold")
+        self.add_box(Area(x - 2, y - 6, x + width + 2, y + 6), ShapeStyle("white", opacity=0.8))
+        self.add_label((x, y), text, font)
 
     def _draw_header(self, title: str, note: str, legend: Sequence[tuple[str, str]]) -> None:
-        self.add_text((LEFT, 14), title, 11, TEXT_COLOR, weight="bold")
-        self.add_text((LEFT + measure_text(title, 11, "bold") + 14, 14), note, 8.5)
+        self.add_label((LEFT, 14), title, _TITLE_FONT)
+        self.add_label((LEFT + _TITLE_FONT.measure(title) + 14, 14), note, _NOTE_FONT)
         x = LEFT
         for color, text in legend:
-            self.add_line((x, 32), (x + 12, 32), color, 5)
-            self.add_text((x + 16, 32), text, 8)
-            x += 16 + measure_text(text, 8) + 14
-
-    def _draw_fault_strips(self, rows: Sequence[Sequence[FaultInterval]]) -> None:
-        for strip in fault_bands.lay_out_fault_strips(
-            rows, self.time_to_x, LEFT, RIGHT, _HEADER_HEIGHT
-        ):
-            bar = (strip.left + 0.4, strip.right - 0.4, strip.y)  # Keep neighbors apart.
-            self.add_bars([bar], strip.color, fault_bands.STRIP_BAR_HEIGHT)
-            self.add_text(
-                (strip.label_x, strip.y),
-                strip.label,
-                fault_bands.STRIP_FONT_SIZE,
-                strip.label_color,
-            )
+            self.add_line([(x, 32), (x + 12, 32)], color, 5)
+            self.add_label((x + 16, 32), text, _LABEL_FONT)
+            x += 16 + _LABEL_FONT.measure(text) + 14
 
     def _draw_episode_key(
         self, lines: Sequence[str], top: float, rows: Sequence[Sequence[FaultInterval]]
@@ -139,20 +139,11 @@ class TimeChart(SvgDrawing):
         """Name the rows of strips, and the episodes, whose strips may only fit their numbers."""
         x = LEFT - 2 * _TICK_LENGTH
         for index, row in enumerate(rows):
-            y = _HEADER_HEIGHT + (index + 0.5) * fault_bands.STRIP_HEIGHT
-            self.add_text((x, y), fault_bands.name_row(row), 8, anchor="end")
-        self.add_text((x, top + 3), "episodes", 8, anchor="end")
+            y = _HEADER_HEIGHT + (index + 0.5) * STRIP_HEIGHT
+            self.add_label((x, y), fault_bands.name_row(row), _LABEL_FONT, anchor="end")
+        self.add_label((x, top + 3), "episodes", _LABEL_FONT, anchor="end")
         for index, line in enumerate(lines):
-            self.add_text((LEFT, top + 3 + index * _KEY_LINE_HEIGHT), line, 8)
-
-    def _shade_faults(self, panel: ChartPanel, faults: Sequence[FaultInterval]) -> None:
-        for band in fault_bands.merge_bands(faults):
-            left, right = fault_bands.compute_x_range(band, self.time_to_x, LEFT, RIGHT)
-            color = get_fault_color(band.kind)
-            self.add_rectangle((left, panel.top), (right, panel.bottom), color, 0.3)
-        for band in select_faults(faults):
-            for x in fault_bands.compute_x_range(band, self.time_to_x, LEFT, RIGHT):
-                self.add_line((x, panel.top), (x, panel.bottom), get_fault_color(band.kind), 0.8)
+            self.add_label((LEFT, top + 3 + index * _KEY_LINE_HEIGHT), line, _LABEL_FONT)
 
     def _draw_time_axis(self) -> None:
         bottom = self.panels[-1].bottom
@@ -160,19 +151,21 @@ class TimeChart(SvgDrawing):
             x = self.time_to_x(seconds * SECOND)
             grid = [((x, panel.top), (x, panel.bottom + _TICK_LENGTH)) for panel in self.panels]
             self.add_lines(grid, GRID_COLOR, 0.4)
-            self.add_text((x, bottom + 11), format_tick(seconds), 8, anchor="middle")
+            self.add_label((x, bottom + 11), format_tick(seconds), _LABEL_FONT, anchor="middle")
         for panel in self.panels:
             border = [(LEFT, panel.top), (LEFT, panel.bottom), (RIGHT, panel.bottom)]
-            self.add_lines([border], GRID_COLOR, 0.8)
+            self.add_line(border, GRID_COLOR, 0.8)
         center = (LEFT + RIGHT) / 2
-        self.add_text((center, bottom + 23), "time since the run's start (s)", 8.5, anchor="middle")
+        self.add_label(
+            (center, bottom + 23), "time since the run's start (s)", _NOTE_FONT, anchor="middle"
+        )
 
 
 def _wrap_key(entries: Sequence[str]) -> list[str]:
     """Join `entries` into lines that fit below the panels, and omit what needs too many."""
     lines: list[str] = []
     for entry in entries:
-        if lines and measure_text(f"{lines[-1]} · {entry}", 8) <= RIGHT - LEFT:
+        if lines and _LABEL_FONT.measure(f"{lines[-1]} · {entry}") <= RIGHT - LEFT:
             lines[-1] += f" · {entry}"
         else:
             lines.append(entry)

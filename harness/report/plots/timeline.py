@@ -11,8 +11,7 @@ from weaklink.harness.history.formatting import format_client, format_time, plur
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
 from weaklink.harness.report.fault_bands import find_activity_end
-from weaklink.harness.report.palette import OUTCOME_COLORS, RED
-from weaklink.harness.report.plots.figures import OUTCOME_LABELS
+from weaklink.harness.report.palette import OUTCOME_COLORS, OUTCOME_LABELS, RED
 from weaklink.harness.report.plots.time_chart import TimeChart
 from weaklink.harness.report.swimlanes import (
     MARK_COLORS,
@@ -164,7 +163,7 @@ def _draw_marks(
             if mark.kind == kind
         )
         if kind == WATCH_EVENT_MARK:
-            chart.add_dots(centers, color, 3.2)
+            chart.add_dots(list(centers), color, 3.2)
         else:
             chart.add_lines([((x, y - 4), (x, y + 4)) for x, y in centers], color, 1.2)
 
@@ -172,6 +171,6 @@ def _draw_marks(
 def _mark_first_error(chart: TimeChart, time: Nanos, episode: str) -> None:
     (panel,) = chart.panels
     x = chart.time_to_x(time)
-    chart.add_line((x, panel.top), (x, panel.bottom), RED, 1.4)
+    chart.add_line([(x, panel.top), (x, panel.bottom)], RED, 1.4)
     text = ", ".join(filter(None, ["first error", format_time(time), episode]))
     chart.draw_callout((x + 4, panel.bottom - 8), text, RED)

@@ -16,7 +16,6 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from math import inf
-from unicodedata import east_asian_width
 
 from msgspec import Struct
 
@@ -26,10 +25,12 @@ from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import MarkedText, format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO
 from weaklink.harness.history.values import value_key
+from weaklink.harness.interfaces.checker import CONFLICT, Anomaly, ProofStatement
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.shapes import Point
 from weaklink.harness.report.proof_text import find_cited_micro_ops, format_arrow_label
 
-FONT_SIZE = 12
-_CHAR_WIDTH = 7.25
+LAYOUT_FONT = Font(12, is_monospaced=True)
 _WRAP_WIDTH = 800
 _PADDING = 5  # Between a box and its text.
 _GAP = 3  # Around a cell.
@@ -42,8 +43,6 @@ _GUTTER_SPACING = 10
 _PORT_SPACING = 30  # The preferred distance between the vertical segments in a channel.
 _ARROW_LENGTH = 8
 _OUTCOME_SUFFIXES = {FAIL: ", aborted", INFO: ", outcome unknown"}
-
-Point = tuple[float, float]
 
 
 class LayoutBox(Struct):
@@ -66,14 +65,6 @@ class LayoutBox(Struct):
     @property
     def center(self) -> float:
         return self.x + self.width / 2
-
-    @property
-    def baseline(self) -> float:
-        return self.y + self.height / 2 + FONT_SIZE / 3
-
-    @property
-    def text_width(self) -> float:
-        return _measure(self.text)
 
 
 class MicroOpCell(Struct, frozen=True):
@@ -217,7 +208,7 @@ class _LayoutBuilder:
     def build(self) -> TransactionLayout:
         names = dict(self._anomaly.op_names)
         captions = {op: _format_caption(self._calls[op]) for op in names}
-        indent = max(_measure(names[op] + captions[op]) for op in names) + 4 * _PADDING
+        indent = max(LAYOUT_FONT.measure(names[op] + captions[op]) for op in names) + 4 * _PADDING
         rows = [self._add_row(op, names[op], captions[op], indent) for op in names]
         right = max(box.right for line in self._lines for box in line) + _GAP
         routes = [
@@ -377,7 +368,7 @@ def _make_arrow(route: _Route, segments: Sequence[tuple[Point, Point]]) -> Proof
 
     (start_x, y), (end_x, _) = points[1:3]
     text = format_arrow_label(route.index, route.statement)
-    label = LayoutBox(0, y - _LABEL_HEIGHT - 1, _measure(text), _LABEL_HEIGHT, text)
+    label = LayoutBox(0, y - _LABEL_HEIGHT - 1, LAYOUT_FONT.measure(text), _LABEL_HEIGHT, text)
     obstacles = [
         x0
         for (x0, y0), (_, y1) in segments
@@ -427,20 +418,18 @@ def _find_free_x(left: float, right: float, taken: Sequence[float], clearance: f
 
 
 def _make_text_box(text: str, x: float) -> LayoutBox:
-    return LayoutBox(x, 0, _measure(text) + 2 * _PADDING, _CELL_HEIGHT, text)
+    return LayoutBox(x, 0, LAYOUT_FONT.measure(text) + 2 * _PADDING, _CELL_HEIGHT, text)
 
 
 def _make_marks(content: MarkedText, text_x: float) -> list[LayoutBox]:
     marks = []
     for start, end in content.marks:
-        x = text_x + _measure(content.text[:start])
-        marks.append(LayoutBox(x - 1, 2, _measure(content.text[start:end]) + 2, _CELL_HEIGHT - 4))
+        x = text_x + LAYOUT_FONT.measure(content.text[:start])
+        marks.append(
+            LayoutBox(x - 1, 2, LAYOUT_FONT.measure(content.text[start:end]) + 2, _CELL_HEIGHT - 4)
+        )
     return marks
 
 
 def _format_caption(call: Call) -> str:
     return sanitize_line(format_route(call)) + _OUTCOME_SUFFIXES.get(call.outcome, "")
-
-
-def _measure(text: str) -> float:
-    return _CHAR_WIDTH * sum(2 if east_asian_width(char) in "WF" else 1 for char in text)

@@ -17,6 +17,7 @@ from tests.support.figure_geometry import (
     find_layout_flaws,
     find_legend_flaws,
     list_texts,
+    paint_sketch,
     read_arrow_legend,
     record_figures,
 )
@@ -30,8 +31,8 @@ from weaklink.harness.report import fault_bands
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.plots.anomaly import NO_CYCLE_NOTE, plot_anomaly
 from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
-from weaklink.harness.report.plots.figures import add_point_axes, create_figure
-from weaklink.harness.report.plots.sketch import Font, Sketch
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.harness.report.swimlanes import index_calls, list_observations
 
 
@@ -62,8 +63,8 @@ def draw(directory: Path, history: History, anomaly: Anomaly, title: str = "Titl
     ],
 )
 def test_layout_check_finds_each_kind_of_flaw(add_flaw: Callable[[Any], Any], message: str) -> None:
-    figure = create_figure(100, 100)
-    axes = add_point_axes(figure, 0, 0, 100, 100)
+    figure = paint_sketch(Sketch(100, 100))
+    (axes,) = figure.axes
     axes.text(10, 20, "some text")
     axes.add_artist(Rectangle((5, 5), 70, 25))
     axes.plot([0, 100], [50, 50])
@@ -196,16 +197,14 @@ def test_awkward_anomalies_have_no_flaws(tmp_path: Path, seeds: Seeds) -> None:
 
 @pytest.mark.slow
 def test_legend_check_finds_arrows_that_the_legend_lacks() -> None:
-    sketch = Sketch()
+    sketch = Sketch(200, 100)
     sketch.add_arrow([(10, 10), (10, 60)], "red", 2)
     sketch.add_arrow([(30, 10), (30, 60)], "blue", 2)
     sketch.add_text(36, 30, "a reason, but no legend", Font(9, "blue"))
     sketch.add_arrow([(10, 86), (28, 86)], "red", 2)
     sketch.add_text(34, 80, "meaning", Font(9))
-    figure = create_figure(200, 100)
-    axes = add_point_axes(figure, 0, 0, 200, 100)
-    sketch.draw(axes)
-    axes.plot([20, 20], [10, 60], color="lime")
+    sketch.add_line([(20, 10), (20, 60), (24, 60)], "lime", 1)
+    figure = paint_sketch(sketch)
     assert read_arrow_legend(figure) == {"meaning": "#ff0000"}
     assert [flaw.split()[-1] for flaw in find_legend_flaws(figure)] == ["#0000ff", "#00ff00"]
 

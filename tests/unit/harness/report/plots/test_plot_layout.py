@@ -14,12 +14,8 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, INFO, invoke, ok
 from weaklink.harness.report.plots import latency, timeline
-from weaklink.harness.report.plots.figures import (
-    build_time_scale,
-    measure_text,
-    truncate_to_width,
-    wrap_to_width,
-)
+from weaklink.harness.report.plots.fonts import Font
+from weaklink.harness.report.plots.time_scale import build_time_scale
 from weaklink.harness.report.swimlanes import (
     MAX_COUNTEREXAMPLE_OPS,
     index_calls,
@@ -32,10 +28,11 @@ def svg_text(path: Path) -> str:
 
 
 def test_long_text_is_truncated_or_wrapped_to_width() -> None:
-    assert truncate_to_width("a long text", measure_text("a lon…", 9), 9) == "a lon…"
-    assert wrap_to_width("one two three", measure_text("one two", 9), 9) == ["one two", "three"]
-    assert wrap_to_width("0123456789", measure_text("0000", 9) + 1, 9) == ["0123", "4567", "89"]
-    assert wrap_to_width("1 22 33 44", measure_text("22 33", 9), 9, max_lines=1) == ["1 2…"]
+    font = Font(9)
+    assert font.truncate("a long text", font.measure("a lon…")) == "a lon…"
+    assert font.wrap("one two three", font.measure("one two")) == ["one two", "three"]
+    assert font.wrap("0123456789", font.measure("0000") + 1) == ["0123", "4567", "89"]
+    assert font.wrap("1 22 33 44", font.measure("22 33"), max_lines=1) == ["1 2…"]
 
 
 @given(st.lists(st.integers(0, 100 * SECOND), min_size=2, max_size=14, unique=True))

@@ -18,12 +18,12 @@ from weaklink.harness.report.plots.fonts import UNITS_PER_EM, WIDTHS_BY_WEIGHT
 
 def find_shape(path: Path, selector: str, attribute: str) -> list[tuple[float, float]]:
     """Return the points of the last matching shape, which is not the one in the legend."""
-    text = ET.parse(path).findall(f"{{*}}{selector}")[-1].attrib[attribute]
+    text = ET.parse(path).findall(f".//{{*}}{selector}")[-1].attrib[attribute]
     return [(float(x), float(y)) for x, y in re.findall(r"([\d.]+) ([\d.]+)", text)]
 
 
 def find_y_ticks(path: Path) -> dict[str | None, float]:
-    labels = ET.parse(path).findall("{*}text[@text-anchor='end']")
+    labels = ET.parse(path).findall(".//{*}text[@text-anchor='end']")
     return {label.text: float(label.attrib["y"]) - 2.6 for label in labels}  # Above the baseline.
 
 
@@ -33,7 +33,7 @@ def test_latency_dots_are_at_their_start_times_and_latencies(builder: Any, tmp_p
     path = tmp_path / "latency.svg"
     latency.plot_latency(path, builder.build_history(), [])
 
-    x_ticks = {text.text: float(text.attrib["x"]) for text in ET.parse(path).findall("{*}text")}
+    x_ticks = {text.text: float(text.attrib["x"]) for text in ET.parse(path).findall(".//{*}text")}
     y_ticks = find_y_ticks(path)
     dots = find_shape(path, f"path[@stroke='{OUTCOME_COLORS['ok']}']", "d")
     for dot, (x, y) in zip(dots, [("1", "1 ms"), ("4", "100 ms"), ("9", "10 ms")], strict=True):

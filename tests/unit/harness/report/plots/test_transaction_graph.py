@@ -22,10 +22,11 @@ from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.micro_op_text import list_micro_ops
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
-from weaklink.harness.report.page.transaction_graph import render_transaction_graph
+from weaklink.harness.report.page.transaction_graph import build_transaction_figure
 from weaklink.harness.report.plots.anomaly import plot_anomaly
 from weaklink.harness.report.plots.transaction_layout import LayoutBox, lay_out_transactions
 from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.report.template_environment import create_jinja_env
 from weaklink.harness.report.text.ascii_timeline import format_timeline
 
 HOSTILE_KEY = '</svg><script>"$x$"&\x1b'
@@ -160,6 +161,11 @@ def test_plot_and_terminal_show_the_names_and_the_cited_micro_ops(tmp_path: Path
         assert statement.text in printed
 
 
+def render_transaction_graph(anomaly: Anomaly, calls: dict[int, Call]) -> str:
+    template = create_jinja_env().get_template("transaction_graph.html.j2")
+    return template.render(graph=build_transaction_figure(anomaly, calls))
+
+
 def test_html_is_escaped_and_identifies_each_transaction() -> None:
     anomaly, calls = explain(build_ring(2, 0, HOSTILE_KEY))
     root = ElementTree.fromstring(render_transaction_graph(anomaly, calls))
@@ -168,7 +174,7 @@ def test_html_is_escaped_and_identifies_each_transaction() -> None:
     assert (
         tuple((int(row.get("data-op")), row.findtext("text")) for row in rows) == anomaly.op_names
     )
-    assert render_transaction_graph(replace(anomaly, proof=(), op_names=()), calls) == ""
+    assert build_transaction_figure(replace(anomaly, proof=(), op_names=()), calls) is None
 
 
 @pytest.mark.slow
