@@ -43,8 +43,9 @@ from weaklink.checker.interface import CheckBudget, CheckResult, CheckStages, De
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedLog
 from weaklink.checker.zookeeper.consistency_levels import ZXID_REUSED, add_consistency_levels
-from weaklink.checker.zookeeper.log_replay import SEQUENCE_NUMBER_WRONG, LogReplayChecker
 from weaklink.checker.zookeeper.order_search import check_by_search
+from weaklink.checker.zookeeper.replay.checker import LogReplayChecker
+from weaklink.checker.zookeeper.replay.sequence_numbers import SEQUENCE_NUMBER_WRONG
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
