@@ -15,7 +15,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from weaklink.checker.zookeeper.recipes.lock import LEASE_VOCABULARY, LockRecipeChecker
+from weaklink.checker.zookeeper.recipes.lock import LockRecipeChecker
+from weaklink.checker.zookeeper.recipes.tenures import LEASE_VOCABULARY
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.options import Count, Duration

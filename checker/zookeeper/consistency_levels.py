@@ -24,6 +24,7 @@ from weaklink.checker.base.violation import ConsistencyRule
 from weaklink.checker.interface import CheckBudget, CheckResult, Detail, Verdict
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.register import CasRegisterModel
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.order_search import MAX_CONFIGS, check_by_search
 from weaklink.checker.zookeeper.replay.checker import UPDATE_TYPES
 from weaklink.checker.zookeeper.request import (

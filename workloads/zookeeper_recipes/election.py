@@ -20,7 +20,8 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from weaklink.checker.zookeeper.recipes.leader_election import LeaderElectionChecker
-from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, LockProgressChecker
+from weaklink.checker.zookeeper.recipes.lock_progress import LockProgressChecker
+from weaklink.checker.zookeeper.recipes.tenures import LEADER_VOCABULARY
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.options import Count

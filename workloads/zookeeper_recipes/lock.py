@@ -30,11 +30,9 @@ from weaklink.checker.zookeeper.recipes.herd_effect import (
     HerdEffectChecker,
     LockMessageCountChecker,
 )
-from weaklink.checker.zookeeper.recipes.lock import (
-    LockAtomicityChecker,
-    LockProgressChecker,
-    LockRecipeChecker,
-)
+from weaklink.checker.zookeeper.recipes.lock import LockRecipeChecker
+from weaklink.checker.zookeeper.recipes.lock_atomicity import LockAtomicityChecker
+from weaklink.checker.zookeeper.recipes.lock_progress import LockProgressChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, serialize_duration
 from weaklink.harness.base.options import Count, Duration, OptionCode, OptionError, Period

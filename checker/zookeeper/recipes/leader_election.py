@@ -31,7 +31,12 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.interface import CheckBudget, CheckResult
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes import lock
-from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, TenureSequence
+from weaklink.checker.zookeeper.recipes.tenures import (
+    LEADER_VOCABULARY,
+    TenureSequence,
+    group_by_lock,
+    parse_tenures,
+)
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
@@ -62,9 +67,9 @@ class LeaderElectionChecker:
         losing their session, and the accepted and fenced writes. `vacant_ns` has the count, median
         and maximum of the periods without a leader.
         """
-        elected = lock.parse_tenures(history, LEADER_VOCABULARY)
+        elected = parse_tenures(history, LEADER_VOCABULARY)
         gaps = sorted(
-            gap for terms in lock.group_by_lock(elected) for gap in _leaderless_durations(terms)
+            gap for terms in group_by_lock(elected) for gap in _leaderless_durations(terms)
         )
         data = {
             "elected": len(elected),

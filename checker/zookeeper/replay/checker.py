@@ -7,6 +7,7 @@ from operator import itemgetter
 
 from weaklink.checker.base.op_queries import call_zxid
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.committed_log import ZXID_INDEX_MASK, CommittedEntry
 from weaklink.checker.zookeeper.replay.replies import explain_difference
@@ -30,7 +31,6 @@ from weaklink.checker.zookeeper.tree_model import (
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import error_code
-from weaklink.harness.interfaces.findings import FindingCode
 
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
 

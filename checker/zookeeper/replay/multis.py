@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import call_zxid
 from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference
@@ -15,7 +16,6 @@ from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import split_path, update_paths
 from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.interfaces.findings import FindingCode
 
 MULTI_NOT_ATOMIC = ConsistencyRule(
     FindingCode.MULTI_NOT_ATOMIC,

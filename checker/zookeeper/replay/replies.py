@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from weaklink.checker.base.op_queries import as_int, call_zxid, is_list
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.existence import find_existence_effect, observe_existence
 from weaklink.checker.zookeeper.replay.multis import diagnose_multi
@@ -29,7 +30,6 @@ from weaklink.checker.zookeeper.tree_model import (
 )
 from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
 REPLY_DIFFERS = ConsistencyRule(

@@ -6,6 +6,8 @@ from functools import partial
 
 from weaklink.checker.base.op_queries import call_zxid
 from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.interface import QuotedLogEntry
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference, created_path, zip_sub_op_results
@@ -13,8 +15,6 @@ from weaklink.checker.zookeeper.request import ZooKeeperCall
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import CREATED, SEQUENCE_DIGITS, create_flags, split_path
 from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.interfaces.checker import QuotedLogEntry
-from weaklink.harness.interfaces.findings import FindingCode
 
 MAX_COUNTED_CREATIONS = 8  # Log entries to plot with a wrong sequence number.
 SEQUENCE_NUMBER_WRONG = ConsistencyRule(

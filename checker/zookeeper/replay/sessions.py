@@ -7,6 +7,7 @@ from functools import partial
 
 from weaklink.checker.base.op_queries import call_zxid
 from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference
@@ -19,7 +20,6 @@ from weaklink.checker.zookeeper.request import (
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import CREATED, update_paths
 from weaklink.harness.history.formatting import format_zxid
-from weaklink.harness.interfaces.findings import FindingCode
 
 REQUEST_AFTER_SESSION_END = ConsistencyRule(
     FindingCode.REQUEST_AFTER_SESSION_END,

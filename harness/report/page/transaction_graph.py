@@ -7,9 +7,8 @@ from collections.abc import Mapping, Sequence
 from markupsafe import Markup
 from msgspec import Struct
 
-from weaklink.checker.interface import CONFLICT, Anomaly
+from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.plots.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.transaction_layout import lay_out_transactions
 from weaklink.harness.report.proof_text import (

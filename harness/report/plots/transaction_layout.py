@@ -25,7 +25,6 @@ from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import MarkedText, format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.checker import CONFLICT, Anomaly, ProofStatement
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import Point
 from weaklink.harness.report.proof_text import find_cited_micro_ops, format_arrow_label

@@ -28,7 +28,6 @@ from tests.support.oracles.session_guarantees import GUARANTEES
 from tests.support.oracles.transaction_orders import HIDDEN, DrawnTxn, MicroOp, has_valid_order
 from weaklink.checker.interface import Anomaly
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.checker import Anomaly
 from weaklink.harness.report.plots.shapes import Point
 from weaklink.harness.report.plots.transaction_layout import TransactionRow, lay_out_transactions
 from weaklink.harness.report.proof_text import format_conclusion, format_statement

@@ -8,7 +8,8 @@ from tests.support.builders.histories import build_history, fault_op, history_fr
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.herd_effect import HerdEffectChecker
-from weaklink.checker.zookeeper.recipes.lock import LockAtomicityChecker, LockProgressChecker
+from weaklink.checker.zookeeper.recipes.lock_atomicity import LockAtomicityChecker
+from weaklink.checker.zookeeper.recipes.lock_progress import LockProgressChecker
 
 SECOND_MS = 1000
 

@@ -14,7 +14,8 @@ from weaklink.checker.zookeeper.recipes.leader_election import (
     OLDER_LEADER_ELECTED,
     LeaderElectionChecker,
 )
-from weaklink.checker.zookeeper.recipes.lock import LEADER_VOCABULARY, TOKEN_NOT_INCREASING
+from weaklink.checker.zookeeper.recipes.lock import TOKEN_NOT_INCREASING
+from weaklink.checker.zookeeper.recipes.tenures import LEADER_VOCABULARY
 
 EPOCH_1 = 1 << 32
 

@@ -9,12 +9,11 @@ import pytest
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper.recipes.lock import (
-    LEASE_VOCABULARY,
-    LOCK_VOCABULARY,
     TOKEN_NOT_INCREASING,
     TOKEN_REUSED,
     LockRecipeChecker,
 )
+from weaklink.checker.zookeeper.recipes.tenures import LEASE_VOCABULARY, LOCK_VOCABULARY
 from weaklink.harness.history.history import History
 
 EPOCH_1 = 1 << 32

@@ -30,12 +30,10 @@ from weaklink.checker.zookeeper.recipes.barrier import DoubleBarrierChecker
 from weaklink.checker.zookeeper.recipes.configuration import ConfigRecipeChecker
 from weaklink.checker.zookeeper.recipes.counter import CounterRecipeChecker
 from weaklink.checker.zookeeper.recipes.leader_election import LeaderElectionChecker
-from weaklink.checker.zookeeper.recipes.lock import (
-    LEASE_VOCABULARY,
-    LockAtomicityChecker,
-    LockRecipeChecker,
-)
+from weaklink.checker.zookeeper.recipes.lock import LockRecipeChecker
+from weaklink.checker.zookeeper.recipes.lock_atomicity import LockAtomicityChecker
 from weaklink.checker.zookeeper.recipes.queue import QueueRecipeChecker
+from weaklink.checker.zookeeper.recipes.tenures import LEASE_VOCABULARY
 from weaklink.harness.history.history import History
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 
