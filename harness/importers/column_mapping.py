@@ -8,20 +8,20 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.errors import UserError, suggest_spelling
-from weaklink.harness.history.op import OP_TYPES
+from weaklink.harness.history.op import OK, OP_TYPES
 
 # The column names that are recognized for each field, unless the user specifies one.
 DEFAULT_COLUMN_NAMES = {
     "process": ("process", "process_id", "client", "client_id", "worker"),
     "phase": ("phase", "kind", "event", "type"),
-    "f": ("f", "op", "operation", "input.op", "kind"),
+    "f": ("f", "op", "operation", "input.op", "kind", "action"),
     "key": ("key", "input.key"),
     "value": ("value", "input", "input.value"),
     "old": ("old", "expected"),
     "type": ("type", "outcome", "status", "event", "result"),
     "output": ("output", "result", "output.value"),
-    "start": ("start", "start_time", "begin", "call", "call_time", "invoke"),
-    "end": ("end", "end_time", "finish", "return", "return_time"),
+    "start": ("start", "start_time", "begin", "call", "call_time", "invoke", "started_at"),
+    "end": ("end", "end_time", "finish", "return", "return_time", "finished_at", "ended_at"),
     "time": ("time", "timestamp"),
     "error": ("error", "err", "output.error", "output.err"),
     "node": ("node",),
@@ -35,6 +35,7 @@ GUESSED_UNIT_NOTE = "no unit is given: assuming"
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 
 _OPTION_CHOICES = {"unit": tuple(NANOS_PER_UNIT), "values": ("text", "numbers", "json")}
+_ACCEPTED_STATUS = "202"  # The server may act on the request later, or never (RFC 9110, 15.3.3).
 _PATTERN_GROUPS = ("f", "type", "only", "skip")
 
 
@@ -104,10 +105,16 @@ class ColumnMapping:
     def translate(self, group: str, cell: Any) -> str | None:
         """Map a table cell to an operation name (group "f") or an event type (group "type").
 
-        Returns the first name whose `--columns` patterns match the cell, or None.
+        Returns the first name whose `--columns` patterns match the cell, or None. No wildcard makes
+        HTTP's status 202 a success.
         """
-        members = self.pattern_groups[group].items()
-        return next((name for name, patterns in members if _matches_any(cell, patterns)), None)
+        needs_exact_ok = group == "type" and str(cell) == _ACCEPTED_STATUS
+        for name, patterns in self.pattern_groups[group].items():
+            if needs_exact_ok and name == OK and _ACCEPTED_STATUS not in patterns:
+                continue
+            if _matches_any(cell, patterns):
+                return name
+        return None
 
     def ignores(self, name: Any) -> bool:
         """Return whether the user says that the unused column `name` does not matter."""

@@ -93,7 +93,7 @@ def compose_file(path: Path, derived_text: str = "") -> yaml.Node | None:
             return compose_document(data)
     except ReaderError as error:
         line = data.count(b"\n", 0, error.position) + 1
-        problem = f"not UTF-8 or UTF-16 text: {error.reason}"
+        problem = f"not UTF-8 or UTF-16 text: {error.reason}. Save the file as UTF-8"
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark else 0

@@ -29,6 +29,7 @@ def map_columns(data: HistoryTable, mapping: ColumnMapping) -> MappedTable:
     """Apply `--columns` to a table, and guess the other columns. Raises HistoryError."""
     table = MappedTable(data, mapping)
     _find_columns(table)
+    _reject_possible_durations(table)
     if null := mapping.settings.get("null"):
         table.clear_cells(null)
     _note_columns(table)
@@ -87,6 +88,25 @@ def _find_columns(table: MappedTable) -> None:
     if "start" in columns:
         columns.pop("time", None)
         columns.pop("phase", None)
+
+
+def _reject_possible_durations(table: MappedTable) -> None:
+    """Raise HistoryError if operations take no time, although an unused column may say how long."""
+    columns = table.field_columns
+    if "start" not in columns or columns["start"] != columns["end"]:
+        return
+    names = [
+        name
+        for name in select_unused_fields(list_unused_columns(table), table.mapping)
+        if any(str(cell)[:1].isdigit() for cell in table.data.columns[name])
+    ]
+    if names:
+        ignore = shlex.quote(",".join(f"ignore={name}" for name in names))
+        raise table.table_error(
+            f"operations start and end at the same time, but {' or '.join(map(repr, names))} could "
+            "be their duration. If so, compute a column with the other end of each operation. "
+            f"Otherwise, use --columns {ignore}"
+        )
 
 
 def _can_hold_field(table: MappedTable, field: str, name: str) -> bool:

@@ -141,8 +141,8 @@ class TableEvents:
                 raise table.row_error(
                     row,
                     "a completion has no invocation. If each row is a whole operation, use "
-                    "--columns start=NAME,end=NAME. Available columns: "
-                    f"{', '.join(table.column_names)}",
+                    "--columns start=NAME,end=NAME. If it has a time and a duration, compute those "
+                    f"two columns first. Available columns: {', '.join(table.column_names)}",
                 )
             call_row, sent, argument = pending.pop(process)
             error = errors[row]

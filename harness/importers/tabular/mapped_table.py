@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Callable
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, islice
 from typing import Any
 
 from msgspec import UNSET, json
@@ -45,6 +45,7 @@ _TYPE_SYNONYMS = {
 _NUMBER = re.compile(r"-?\d[\d.,]*")
 _GROUPED_NUMBER = re.compile(r"-?[1-9]\d{0,2}(?:[.,]\d{3})+")
 _SHORT_INTEGER = re.compile(r"-?\d{1,3}")
+_MAX_LISTED_STATUSES = 10
 _INDETERMINATE_ERRORS = ("timeout", "connection-lost", "unknown")
 
 
@@ -205,12 +206,20 @@ class MappedTable:
             hint = f". If this is an invocation, use type.invoke={cell}"
         elif field == "error":
             hint = ". A read that found nothing is ok. A * matches any text"
+        if field == "type" and (others := self._list_unknown_statuses(cell)):
+            hint += f". Also unknown: {', '.join(map(repr, others))}"
         return self.row_error(
             row,
             f"unknown {self.field_columns[field]} {cell!r}. Use --columns {ok} if the operation "
             f"took effect, {fail} if it certainly did not, or {info} if the outcome is "
             f"unknown{hint}",
         )
+
+    def _list_unknown_statuses(self, first: Any) -> list[str]:
+        """Return a few more values of the `type` column that have no meaning yet."""
+        cells = dict.fromkeys(str(cell) for cell in self.get_column("type") if not is_null(cell))
+        unknown = (cell for cell in cells if cell != str(first) and not self.translate_type(cell))
+        return list(islice(unknown, _MAX_LISTED_STATUSES))
 
     def reject_grouped_digits(self, *fields: str) -> None:
         """Raise HistoryError if the numbers for `fields` may have thousands separators.

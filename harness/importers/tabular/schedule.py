@@ -182,5 +182,10 @@ def _schedule_operations(
     events = sorted(range(len(times)), key=times.__getitem__)
     if len(events) > 2 and times[events[0]] == times[events[-1]]:
         source = table.data.source
-        raise HistoryError(f"{source}:1: all operations have the same time", path=source, line=1)
+        raise HistoryError(
+            f"{source}:1: all operations have the same time. If a spreadsheet saved the file, it "
+            "may have rounded the times, so use the original",
+            path=source,
+            line=1,
+        )
     return take_rows(rows, events), take_rows(types, events), take_rows(times, events)

@@ -236,6 +236,17 @@ def test_values_can_be_read_as_strings() -> None:
         (CSV_HEADER + "1,read,1,1,1e30,ok", "", "h:2: this time is centuries after"),
         (CSV_HEADER + "1,read,1,1,2,503", "", "h:2: unknown status '503'"),
         (
+            CSV_HEADER + "1,read,1,1,2,404\n1,read,1,3,4,ok\n1,read,1,5,6,200\n1,read,1,7,8,404",
+            "",
+            "is unknown. Also unknown: '200'",
+        ),
+        (CSV_HEADER + "1,write,1,1,2,202", "type.ok=2*", "h:2: unknown status '202'"),
+        (
+            "op,value,status,at,took\nwrite,1,ok,9,8\nread,1,ok,5,2",
+            "start=at,end=at",
+            "h:1: operations start and end at the same time, but 'took' could be their duration",
+        ),
+        (
             CSV_HEADER + "1,read,1,1,5,ok\n1,read,1,2,6,ok",
             "",
             "h:3: client 1 is still busy with the operation on line 2",
@@ -260,6 +271,24 @@ def test_invalid_input_gives_a_descriptive_error(text: str, columns: str, messag
     with pytest.raises(UserError) as error:
         load_text(text, columns)
     assert message in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("columns", "verdict"),
+    [
+        ("type.ok=2*,type.info=202", "valid"),
+        ("type.ok=2*,type.info=*", "valid"),
+        ("type.ok=2*,type.ok=202", "invalid"),
+    ],
+)
+def test_accepted_request_is_a_success_only_if_named(columns: str, verdict: str) -> None:
+    rows = "1,write,1,1,2,200\n1,write,2,3,4,202\n2,read,1,5,6,200\n"
+    assert check(load_text(CSV_HEADER + rows, columns), "register").verdict == verdict
+
+
+def test_operations_may_be_instantaneous_if_no_column_could_be_their_duration() -> None:
+    text = "action,value,status,at,size\nwrite,1,ok,1,8\nread,1,ok,5,2"
+    assert check(load_text(text, "start=at,end=at,ignore=size"), "register").verdict == "valid"
 
 
 @pytest.mark.parametrize(
