@@ -293,7 +293,8 @@ DEFAULT_REMEDIES: dict[str, str] = {
     FindingCode.WORKER_CRASHED: "Check the history again with --jobs 1.",
     FindingCode.CHECK_NOT_RUN: "Enable the check, or remove it from the plan's `expect`.",
     FindingCode.MALFORMED_HISTORY: (
-        "Correct the client that recorded the operation, or choose a model that matches it."
+        "Correct the client that recorded the operation, or choose a model that matches it. To "
+        "rename an operation in a file, use a pair such as `--columns f.write=SET`."
     ),
     FindingCode.AMBIGUOUS_HISTORY: (
         "Record a history in which each value is written once, and the final reads succeed."
