@@ -165,8 +165,7 @@ FILES_THAT_NAME_FAULTS = (
     # Declarations
     "apps/registrations.py",
     "systems/*/tolerated_faults.py",
-    "systems/databases/fault_groups.py",
-    "systems/databases/*/guarantees.py",
+    "systems/databases/*guarantees.py",
     # Scenarios
     "harness/build/maelstrom_plan.py",
     "harness/search/random_plans/*",

@@ -85,7 +85,7 @@ from weaklink.nemesis.actions import (
 )
 from weaklink.nemesis.catalog import PACKET
 from weaklink.nemesis.validation.kinds import iter_known_faults
-from weaklink.systems.databases.options import EtcdOptions
+from weaklink.systems.databases.etcd.options import EtcdOptions
 from weaklink.systems.programs.cluster_steps import ClusterStep, ClusterSteps
 from weaklink.systems.programs.group import ServiceGroup
 from weaklink.systems.programs.placeholders import (

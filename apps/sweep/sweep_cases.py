@@ -42,7 +42,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import KILL, STEP
 from weaklink.systems.databases.database import BuiltInDatabase
-from weaklink.systems.databases.options import RedisOptions
+from weaklink.systems.databases.redis.options import RedisOptions
 
 DEFAULT_TIME_LIMIT = 3 * SECOND
 MAX_RATE = 8.0

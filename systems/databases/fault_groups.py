@@ -1,4 +1,9 @@
-"""The groups of faults, limits and reasons that several databases share."""
+"""The groups of faults, limits and reasons that the guarantees of several databases share.
+
+Each database declares its guarantees in a pure function of its options and size. A declaration
+follows the manual, not the behavior of a release: a known bug is no reason to exclude a fault.
+docs/reference/database-guarantees.md is generated from the declarations.
+"""
 
 from __future__ import annotations
 

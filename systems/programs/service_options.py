@@ -12,17 +12,14 @@ from weaklink.harness.base.options import OptionError, Options, Period
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.interfaces.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
-from weaklink.systems.databases.options import (
-    EtcdServiceOptions,
-    MariaDbOptions,
-    MongoServiceOptions,
-    NatsOptions,
-    PatroniOptions,
-    PostgresOptions,
-    RabbitMQServiceOptions,
-    RedisServiceOptions,
-    ZooKeeperServiceOptions,
-)
+from weaklink.systems.databases.etcd.options import EtcdServiceOptions
+from weaklink.systems.databases.mongodb.options import MongoServiceOptions
+from weaklink.systems.databases.nats.options import NatsOptions
+from weaklink.systems.databases.rabbitmq.options import RabbitMQServiceOptions
+from weaklink.systems.databases.redis.options import RedisServiceOptions
+from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
+from weaklink.systems.databases.sql.postgres.options import PatroniOptions, PostgresOptions
+from weaklink.systems.databases.zookeeper.options import ZooKeeperServiceOptions
 from weaklink.systems.programs.auxiliary import AUXILIARY_SERVICES, AuxiliaryService
 from weaklink.systems.programs.program_options import ProgramOptions
 

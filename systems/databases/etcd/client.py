@@ -1,6 +1,6 @@
 """The client of etcd, which uses the JSON gateway.
 
-These are the default requests. `etcd_spellings` has the alternatives.
+These are the default requests. spellings.py has the alternatives.
 
 Registers, stored at "k<key>":
 
@@ -76,7 +76,7 @@ from weaklink.systems.databases.etcd.gateway import (
     open_stream,
     post_json,
 )
-from weaklink.systems.databases.options import EtcdOptions
+from weaklink.systems.databases.etcd.options import EtcdOptions
 
 READ_OPERATIONS = frozenset({"read", "elements", "range", report.WATCH_F})
 WATCH_DURATION_S = 0.3  # How long each watch stays open.

@@ -5,7 +5,7 @@
 - txn is a multi-document transaction on `kv`. An append is a `$push`.
 - add, remove and elements use the collection `element`, which has one document per element.
 
-These are the default requests. mongodb_spellings.py has the alternatives.
+These are the default requests. spellings.py has the alternatives.
 docs/reference/databases.md says how errors are recorded.
 """
 
@@ -31,7 +31,7 @@ from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.mongodb.admin import DATABASE, Document, ServerCode
 from weaklink.systems.databases.mongodb.operations import MongoOperations
-from weaklink.systems.databases.options import MongoOptions, MongoWriteConcern
+from weaklink.systems.databases.mongodb.options import MongoOptions, MongoWriteConcern
 
 _CLOSE_TIMEOUT_S = 0.5  # Short, because the server may be unreachable.
 _PROBE_TIMEOUT_S = 0.2

@@ -17,7 +17,7 @@ from weaklink.systems.databases.fault_groups import (
     declare_faults,
     exclude_quorum_losses,
 )
-from weaklink.systems.databases.options import MongoOptions
+from weaklink.systems.databases.mongodb.options import MongoOptions
 
 _MANUAL = "https://www.mongodb.com/docs/manual"
 _CHECKED_FILES = ("*.wt", "WiredTigerLog.*")  # The files that have checksums.

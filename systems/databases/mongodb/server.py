@@ -2,7 +2,6 @@
 
 A sharded cluster consists of the services `router`, `config`, `shard-a`, `shard-b` and so on. As in
 any system with services, its `nodes` are those that clients connect to: the router.
-mongodb_client.py has the operations, and mongodb_tasks.py the maintenance tasks.
 
 A single server, such as an application's database, is a replica set with one member, because a
 standalone server has no transactions, change streams or retryable writes. Drivers must connect to
@@ -55,6 +54,7 @@ from weaklink.systems.databases.database import (
 from weaklink.systems.databases.mongodb import admin
 from weaklink.systems.databases.mongodb.admin import CONFIG_SET, DATABASE, run_command
 from weaklink.systems.databases.mongodb.guarantees import declare_mongodb
+from weaklink.systems.databases.mongodb.options import MongoOptions, MongoServiceOptions
 from weaklink.systems.databases.mongodb.spellings import ELEMENTS, list_collections, list_spellings
 from weaklink.systems.databases.mongodb.tasks import (
     BULK_COLLECTION,
@@ -62,7 +62,6 @@ from weaklink.systems.databases.mongodb.tasks import (
     list_tasks,
     summarize_bulk_data,
 )
-from weaklink.systems.databases.options import MongoOptions, MongoServiceOptions
 
 REPLICA_SET = "weaklink"
 ROUTER = "router1"

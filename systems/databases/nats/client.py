@@ -43,6 +43,7 @@ from weaklink.systems.databases.nats.api import (
     make_payload,
     request,
 )
+from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.replica import ConsumerPool, ReplicaReader
 from weaklink.systems.databases.nats.requests import (
     FILLER_SUBJECT,
@@ -57,7 +58,6 @@ from weaklink.systems.databases.nats.spellings import (
     PULL_REQUESTS,
     configure_queue_consumer,
 )
-from weaklink.systems.databases.options import NatsOptions
 
 READ_OPERATIONS = frozenset({"read", "elements"})
 RETRIED_OPERATIONS = frozenset({"add", "enqueue"})

@@ -18,8 +18,8 @@ from weaklink.systems.databases.fault_groups import (
     declare_faults,
     exclude_quorum_losses,
 )
+from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.spellings import StreamType
-from weaklink.systems.databases.options import NatsOptions
 
 _DURABILITY = "https://docs.nats.io/nats-concepts/jetstream"
 _DEDUPLICATION = "https://docs.nats.io/using-nats/developer/develop_jetstream/model_deep_dive"

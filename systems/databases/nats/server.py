@@ -1,8 +1,8 @@
 """An adapter for NATS JetStream, with one stream that is replicated to every node.
 
 The stream holds the data of every workload, and the bulk data, under different subjects. This
-module starts and administers the servers. `nats_client` performs the operations, in the ways that
-`nats_spellings` lists, and `nats_tasks` has the maintenance tasks.
+module starts and administers the servers. client.py performs the operations, in the ways that
+spellings.py lists, and tasks.py has the maintenance tasks.
 
 `sync_interval` is how long a node may leave acknowledged data unsynced. With `always`, it syncs
 before it acknowledges. docs/reference/databases.md lists the outcome of each error.
@@ -66,6 +66,7 @@ from weaklink.systems.databases.nats.api import (
 )
 from weaklink.systems.databases.nats.client import RETRIED_OPERATIONS, NatsClient
 from weaklink.systems.databases.nats.guarantees import declare_nats
+from weaklink.systems.databases.nats.options import NATS_DEFAULT_SYNC_INTERVAL, NatsOptions
 from weaklink.systems.databases.nats.replica import READ_TIMEOUT_FACTOR, ConsumerPool
 from weaklink.systems.databases.nats.spellings import (
     STREAM_REQUIREMENTS,
@@ -78,7 +79,6 @@ from weaklink.systems.databases.nats.tasks import (
     list_tasks,
     send_statement,
 )
-from weaklink.systems.databases.options import NATS_DEFAULT_SYNC_INTERVAL, NatsOptions
 
 NAME_FILE = "name.conf"  # Has the new `server_name` of a server that has rejoined.
 SUBJECTS = ("set.>", "kv.>", "queue.>", "bulk.>")

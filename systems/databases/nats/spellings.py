@@ -1,4 +1,4 @@
-"""The equivalent requests for the operations on NATS JetStream. `nats_client` sends them."""
+"""The equivalent requests for the operations on NATS JetStream. client.py sends them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.interfaces.features import Spelling
-from weaklink.systems.databases.options import NatsOptions
+from weaklink.systems.databases.nats.options import NatsOptions
 
 
 class StreamType(Enum):

@@ -37,9 +37,9 @@ from weaklink.systems.databases.nats.api import (
     request,
     request_once,
 )
+from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.requests import get_status, pull_message
 from weaklink.systems.databases.nats.spellings import StreamType
-from weaklink.systems.databases.options import NatsOptions
 
 ELECTION_POLL_INTERVAL_S = 0.5
 COPY_TIME_S = 0.7  # How long a mirror exists.

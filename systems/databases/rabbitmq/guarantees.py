@@ -16,7 +16,7 @@ from weaklink.systems.databases.fault_groups import (
     declare_faults,
     exclude_quorum_losses,
 )
-from weaklink.systems.databases.options import RabbitMQOptions
+from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
 
 _SAFE_SETTINGS: dict[str, SafeValues] = {
     "tick": SettingRange(4, 10),

@@ -1,7 +1,5 @@
 """An adapter for a RabbitMQ cluster with quorum, classic or mirrored queues.
 
-The client is in rabbitmq_client.py, and the maintenance tasks are in rabbitmq_tasks.py.
-
 Brokers look up each other's ports in epmd, the Erlang port mapper, which normally runs once per
 host. Here each broker has a separate epmd, which exits with it. If all brokers share one address, a
 broker queries only its own epmd, so the peers are registered there, with the ports of the relays
@@ -51,13 +49,13 @@ from weaklink.systems.databases.database import (
     format_section,
     make_settings,
 )
-from weaklink.systems.databases.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq.client import (
     DEAD_LETTERING,
     RabbitMQClient,
     list_spellings,
 )
 from weaklink.systems.databases.rabbitmq.guarantees import declare_rabbitmq
+from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq.tasks import (
     TOOLS,
     RabbitMQTasks,

@@ -13,8 +13,8 @@ from typing import Any
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ClusterContext, NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
-from weaklink.systems.databases.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQBrokers, close_connection
+from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
 
 TOOLS = ("rabbitmqctl", "rabbitmq-queues", "rabbitmq-diagnostics", "rabbitmq-upgrade")
 AMQP_TIMEOUT_S = 45

@@ -16,7 +16,7 @@ from weaklink.systems.databases.fault_groups import (
     WRITE_FAILURES,
     declare_faults,
 )
-from weaklink.systems.databases.options import RedisOptions
+from weaklink.systems.databases.redis.options import RedisOptions
 
 _MANAGEMENT = "https://redis.io/docs/latest/operate/oss_and_stack/management"
 _TRANSACTIONS = "https://redis.io/docs/latest/develop/using-commands/transactions/"

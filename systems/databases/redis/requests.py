@@ -1,6 +1,6 @@
 """Convert an operation to Redis commands, and their replies to its result, without any I/O.
 
-`redis_spellings` has the commands, and explains their placeholders.
+spellings.py has the commands, and explains their placeholders.
 """
 
 from __future__ import annotations

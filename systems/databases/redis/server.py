@@ -1,8 +1,8 @@
 """Adapters for Redis and Valkey, with replicas and failover by Sentinel.
 
 The nodes n1, n2, ... are servers, and n1 is the initial primary. The managers m1, m2, ... are
-sentinels. `redis_client` describes the requests for each operation, `redis_spellings` has their
-alternatives, and `redis_tasks` has the maintenance tasks.
+sentinels. client.py describes the requests for each operation, spellings.py has their
+alternatives, and tasks.py has the maintenance tasks.
 
 Replication is asynchronous, so acknowledged writes can be lost with the primary. With
 `min_replicas`, a primary rejects writes unless that many replicas responded in the last `lag`
@@ -61,7 +61,6 @@ from weaklink.systems.databases.database import (
     format_section,
     make_settings,
 )
-from weaklink.systems.databases.options import RedisOptions
 from weaklink.systems.databases.redis import tasks as redis_tasks
 from weaklink.systems.databases.redis.client import (
     MASTER_NAME,
@@ -78,6 +77,7 @@ from weaklink.systems.databases.redis.connection import (
 )
 from weaklink.systems.databases.redis.dump import dump_server
 from weaklink.systems.databases.redis.guarantees import declare_redis
+from weaklink.systems.databases.redis.options import RedisOptions
 from weaklink.systems.databases.redis.spellings import list_spellings
 from weaklink.systems.databases.redis.tasks import POLL_INTERVAL_S, TaskContext
 

@@ -26,7 +26,6 @@ from typing import Any, NamedTuple
 
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
-from weaklink.systems.databases.options import RedisOptions
 from weaklink.systems.databases.redis.connection import (
     Command,
     RedisAdminError,
@@ -36,6 +35,7 @@ from weaklink.systems.databases.redis.connection import (
     parse_info,
 )
 from weaklink.systems.databases.redis.dump import BULK_PREFIX
+from weaklink.systems.databases.redis.options import RedisOptions
 from weaklink.systems.databases.redis.spellings import ALWAYS, FIELD_EXPIRY, REDIS_7, Since
 
 POLL_INTERVAL_S = 0.1

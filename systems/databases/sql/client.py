@@ -1,6 +1,6 @@
 """SQL clients, which perform each operation as one statement or one transaction.
 
-The statements come from the plan, or else from sql_operations.py. sql_session.py classifies their
+The statements come from the plan, or else from operations.py. session.py classifies their
 errors.
 """
 
@@ -59,12 +59,12 @@ from weaklink.systems.databases.sql.mysql import client as mysql
 from weaklink.systems.databases.sql.operations import (
     BuiltInSql,
     SqlConnector,
-    SqlIsolation,
     get_checked_level,
     list_sql_operations,
     list_sql_spellings,
     set_isolation,
 )
+from weaklink.systems.databases.sql.options import SqlIsolation
 from weaklink.systems.databases.sql.postgres import client as postgres
 from weaklink.systems.databases.sql.session import (
     SqlClient,

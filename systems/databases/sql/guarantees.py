@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues
-from weaklink.systems.databases.options import SqlOptions
+from weaklink.systems.databases.sql.options import SqlOptions
 
 ONLY_PRIMARY = "Without failover, nothing restores the data of the primary."
 

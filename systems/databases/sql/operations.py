@@ -6,7 +6,7 @@
   ",1,2", so that an append needs no read.
 - add, remove and elements use the table `element`, with one row per element.
 
-The option `spellings` selects among the equivalent statements of sql_dialects.py. None of them
+The option `spellings` selects among the equivalent statements of spellings.py. None of them
 relies on the isolation level: a write changes its row exactly once or aborts the transaction, and
 it computes the new value either in the server or from a locked row. An anomaly in the history is
 therefore the server's.
@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import count
-from typing import Any, Literal
+from typing import Any
 
 from msgspec import Struct, json
 from msgspec.structs import replace
@@ -37,6 +37,7 @@ from weaklink.harness.clients.stored_values import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.systems.databases.sql import spellings as steps
+from weaklink.systems.databases.sql.options import SqlIsolation
 from weaklink.systems.databases.sql.session import (
     SqlClient,
     SqlPreconditionError,
@@ -51,7 +52,6 @@ from weaklink.systems.databases.sql.spellings import (
     SqlSpelling,
 )
 
-SqlIsolation = Literal["read uncommitted", "read committed", "repeatable read", "serializable"]
 SqlConnector = Callable[[], Awaitable[SqlSession]]
 
 BUILT_IN_SQL_OPERATIONS = frozenset(
@@ -356,7 +356,7 @@ class _SqlTransaction:
         return rows
 
     async def _execute_on_row(self, template: str, row: _RowWrite) -> Sequence[Any]:
-        """Complete a template of sql_dialects.py for a row, and execute it."""
+        """Complete a template of spellings.py for a row, and execute it."""
         table = self._sql.spellings[self._choices.choose_for_key(steps.TABLE, row.key)].sql
         where = self._choose_sql(steps.LOOKUP) if "{where}" in template else ""
         value = self._sql.dialect.appended_value if row.is_append else "%(text)s"

@@ -31,7 +31,6 @@ from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.databases.database import OBJECTS, BuiltInDatabase, make_settings
-from weaklink.systems.databases.options import SqlOptions
 from weaklink.systems.databases.sql.client import PlanStatements, check_statements
 from weaklink.systems.databases.sql.operations import (
     BUILT_IN_SQL_OPERATIONS,
@@ -41,6 +40,7 @@ from weaklink.systems.databases.sql.operations import (
     list_sql_operations,
     list_sql_spellings,
 )
+from weaklink.systems.databases.sql.options import SqlOptions
 from weaklink.systems.databases.sql.session import SqlSession, SqlStatementError, execute_setup
 from weaklink.systems.databases.sql.spellings import PARTITIONED_TABLE, SqlDialect
 from weaklink.systems.databases.sql.tasks import BULK_KEY_SUFFIX, BULK_TABLE, SqlTask, TableScope

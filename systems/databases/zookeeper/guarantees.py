@@ -14,7 +14,7 @@ from weaklink.systems.databases.fault_groups import (
     declare_faults,
     exclude_quorum_losses,
 )
-from weaklink.systems.databases.options import ZooKeeperServerOptions
+from weaklink.systems.databases.zookeeper.options import ZooKeeperServerOptions
 
 _MANUAL = "https://zookeeper.apache.org/doc/r3.8.0"
 _QUORUM_READS = {"read_mode": "quorum"}

@@ -55,8 +55,8 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.systems.databases.etcd.server import EtcdSystem
+from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.server import NatsSystem
-from weaklink.systems.databases.options import NatsOptions
 
 EXAMPLES = ROOT / "docs" / "examples"
 ADAPTER_GUIDE = EXAMPLES.parent / "how-to/adapter.md"

@@ -25,9 +25,9 @@ from weaklink.harness.interfaces.external_system import ClusterContext, External
 from weaklink.harness.machine.installer.installation import Installation
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
 from weaklink.systems.databases.database import database_password
-from weaklink.systems.databases.options import RedisOperationOptions, RedisOptions
 from weaklink.systems.databases.redis.client import PrimaryFinder
 from weaklink.systems.databases.redis.connection import execute_once
+from weaklink.systems.databases.redis.options import RedisOperationOptions, RedisOptions
 from weaklink.systems.databases.redis.requests import RedisRequest
 from weaklink.systems.databases.redis.server import RedisSystem, ValkeySystem
 from weaklink.systems.databases.redis.spellings import HASH, HASH_SET

@@ -15,7 +15,7 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.history.op import OK, invoke
 from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
 from weaklink.systems.databases.sql.client import SqlClientFactory, SqlClientOptions
-from weaklink.systems.databases.sql.operations import SqlIsolation
+from weaklink.systems.databases.sql.options import SqlIsolation
 
 pytestmark = pytest.mark.real
 

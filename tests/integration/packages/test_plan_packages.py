@@ -19,8 +19,8 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.machine.installer.client_libraries import use_libraries
 from weaklink.harness.machine.installer.installation import Installation, get_cache_directory
-from weaklink.systems.databases.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.binlog_replication import MySqlSystem
+from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 
 SERVER = f'{sys.executable} -m http.server --bind "$1" "$2"'
 PROGRAM_PLAN = """

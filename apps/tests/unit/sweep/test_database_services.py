@@ -11,8 +11,9 @@ from weaklink.apps.sweep.sweep_cases import find_sweep_targets
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
-from weaklink.systems.databases.options import PostgresOptions, RedisOptions
+from weaklink.systems.databases.redis.options import RedisOptions
 from weaklink.systems.databases.redis.server import RedisSystem
+from weaklink.systems.databases.sql.postgres.options import PostgresOptions
 from weaklink.systems.databases.sql.postgres.server import PostgresSystem
 
 

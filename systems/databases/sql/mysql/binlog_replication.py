@@ -27,8 +27,8 @@ from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import ServerPackage, format_section, make_settings
-from weaklink.systems.databases.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.guarantees import declare_mysql
+from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.server import MariaDbDatabase, format_option_file
 from weaklink.systems.databases.sql.spellings import MYSQL_DIALECT, MYSQL_ONLY_TABLES, TWO_PHASE
 from weaklink.systems.databases.sql.tasks import MYSQL_TASKS

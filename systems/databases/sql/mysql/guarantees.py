@@ -16,12 +16,12 @@ from weaklink.systems.databases.fault_groups import (
     declare_faults,
     exclude_quorum_losses,
 )
-from weaklink.systems.databases.options import MariaDbOptions
 from weaklink.systems.databases.sql.guarantees import (
     ONLY_PRIMARY,
     list_client_settings,
     promise_isolation,
 )
+from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.operations import get_checked_level
 
 _MYSQL_ISOLATION = (

@@ -17,13 +17,13 @@ from weaklink.systems.databases.fault_groups import (
     declare_faults,
     exclude_quorum_losses,
 )
-from weaklink.systems.databases.options import PatroniOptions, PostgresOptions
 from weaklink.systems.databases.sql.guarantees import (
     ONLY_PRIMARY,
     list_client_settings,
     promise_isolation,
 )
 from weaklink.systems.databases.sql.operations import get_checked_level
+from weaklink.systems.databases.sql.postgres.options import PatroniOptions, PostgresOptions
 
 _MANUAL = "https://www.postgresql.org/docs/current"
 _ISOLATION = f"{_MANUAL}/transaction-iso.html"

@@ -36,10 +36,10 @@ from weaklink.systems.databases.database import (
     make_settings,
     nest_settings,
 )
-from weaklink.systems.databases.options import PatroniOptions
 from weaklink.systems.databases.sql.operations import is_standby
 from weaklink.systems.databases.sql.postgres.client import PostgresSession
 from weaklink.systems.databases.sql.postgres.guarantees import declare_patroni
+from weaklink.systems.databases.sql.postgres.options import PatroniOptions
 from weaklink.systems.databases.sql.postgres.server import (
     HBA_CONF,
     INITDB,

@@ -33,11 +33,11 @@ from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.database import ServerPackage, format_section, make_settings
-from weaklink.systems.databases.options import PostgresOptions
 from weaklink.systems.databases.sql import server as sql
 from weaklink.systems.databases.sql.operations import is_standby, set_isolation
 from weaklink.systems.databases.sql.postgres.client import ASYNCPG, PostgresSession
 from weaklink.systems.databases.sql.postgres.guarantees import declare_postgres
+from weaklink.systems.databases.sql.postgres.options import PostgresOptions
 from weaklink.systems.databases.sql.spellings import POSTGRES_DIALECT, TWO_PHASE
 from weaklink.systems.databases.sql.tasks import POSTGRES_TASKS, REWRITE_TABLE
 

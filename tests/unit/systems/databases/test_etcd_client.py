@@ -13,8 +13,8 @@ from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.etcd.client import EtcdClient
+from weaklink.systems.databases.etcd.options import EtcdOptions
 from weaklink.systems.databases.etcd.server import EtcdSystem
-from weaklink.systems.databases.options import EtcdOptions
 
 
 class ModelClient(EtcdClient):

@@ -20,8 +20,8 @@ from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import REMOVE_NODE, TRANSFER
+from weaklink.systems.databases.mongodb.options import MongoOptions
 from weaklink.systems.databases.mongodb.server import MongoSystem
-from weaklink.systems.databases.options import MongoOptions
 
 errors = pytest.importorskip("pymongo.errors")
 

@@ -22,9 +22,9 @@ from weaklink.systems.databases.nats.client import (
     MAX_CONDITIONAL_ATTEMPTS,
     NatsClient,
 )
+from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.replica import ConsumerPool, pull_subjects
 from weaklink.systems.databases.nats.server import NatsSystem
-from weaklink.systems.databases.options import NatsOptions
 
 errors = pytest.importorskip("nats.errors")
 

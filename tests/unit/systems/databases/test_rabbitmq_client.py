@@ -11,9 +11,9 @@ import pytest
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.external_system import NodeAddress
-from weaklink.systems.databases.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq import client as rabbitmq_client
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQClient, pad_body
+from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
 
 exceptions = pytest.importorskip("aio_pika.exceptions")

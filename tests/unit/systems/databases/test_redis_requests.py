@@ -8,7 +8,7 @@ import pytest
 
 from weaklink.harness.base.options import OptionError, OptionErrors
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.options import RedisOperationOptions, RedisOptions
+from weaklink.systems.databases.redis.options import RedisOperationOptions, RedisOptions
 from weaklink.systems.databases.redis.requests import RedisRequest
 from weaklink.systems.databases.redis.server import RedisSystem, ValkeySystem
 

@@ -17,13 +17,13 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.external_system import NodeAddress
-from weaklink.systems.databases.options import PostgresOptions
 from weaklink.systems.databases.sql.client import (
     DRIVERS_BY_SCHEME,
     POSTGRES_DRIVER,
     SqlClientFactory,
     SqlClientOptions,
 )
+from weaklink.systems.databases.sql.postgres.options import PostgresOptions
 from weaklink.systems.databases.sql.postgres.server import PostgresSystem
 from weaklink.systems.databases.sql.session import SqlStatementError
 

@@ -14,10 +14,11 @@ from weaklink.harness.clients.declarations import OutcomeDeclarations
 from weaklink.harness.clients.served import Outcome, classify_outcome, is_outage_error
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
 from weaklink.harness.interfaces.external_system import NodeAddress
-from weaklink.systems.databases.options import MariaDbOptions, PostgresOptions
 from weaklink.systems.databases.sql.client import PlanStatements
 from weaklink.systems.databases.sql.mysql import client as mysql, galera
+from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.postgres import client as postgres
+from weaklink.systems.databases.sql.postgres.options import PostgresOptions
 from weaklink.systems.databases.sql.postgres.server import PostgresSystem
 from weaklink.systems.databases.sql.session import SqlStatementError
 
