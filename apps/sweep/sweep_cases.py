@@ -41,8 +41,8 @@ from weaklink.harness.interfaces.performance import PerformanceLimit, RunPhase
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.nemesis.catalog import KILL, STEP
-from weaklink.systems.databases.database import BuiltInDatabase
 from weaklink.systems.databases.redis.options import RedisOptions
+from weaklink.systems.databases.server import BuiltInDatabase
 
 DEFAULT_TIME_LIMIT = 3 * SECOND
 MAX_RATE = 8.0

@@ -16,6 +16,7 @@ from weaklink.harness.machine.installer.spec import is_older_version, to_version
 # The task that writes many keys which no workload reads. A search also runs it while a node is
 # away, so that the node has to catch up from a snapshot.
 BULK_LOAD = "bulk-load"
+ALL_SPELLINGS = "all"  # In the option `spellings`, it stands for all that the server has.
 
 
 class Feature(Struct, frozen=True):

@@ -33,7 +33,7 @@ from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import BuiltInDatabase
+from weaklink.systems.databases.server import BuiltInDatabase
 from weaklink.systems.programs.commands import capture_command
 from weaklink.systems.programs.dependencies import unknown_service_error
 from weaklink.systems.programs.placeholders import empty_placeholders, make_service_placeholders

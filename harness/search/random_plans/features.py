@@ -12,9 +12,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.clients.spellings import ALL_SPELLINGS
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.features import Feature, Spelling
+from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature, Spelling
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.cluster_config import try_settings

@@ -60,7 +60,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.harness.importers import etcd_report as report
@@ -77,6 +76,7 @@ from weaklink.systems.databases.etcd.gateway import (
     post_json,
 )
 from weaklink.systems.databases.etcd.options import EtcdOptions
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 READ_OPERATIONS = frozenset({"read", "elements", "range", report.WATCH_F})
 WATCH_DURATION_S = 0.3  # How long each watch stays open.

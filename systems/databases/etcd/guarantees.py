@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from weaklink.harness.interfaces.external_system import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues, SettingRange
 from weaklink.nemesis.tolerance import FaultLimit
-from weaklink.systems.databases.fault_groups import (
+from weaklink.systems.databases.guarantees import (
     CLUSTER_FAULTS,
     declare_faults,
     exclude_quorum_losses,

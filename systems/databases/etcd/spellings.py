@@ -13,9 +13,9 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.clients.spellings import OperationSpellings
 from weaklink.harness.interfaces.features import Spelling
 from weaklink.systems.databases.etcd.gateway import Message, encode_base64
+from weaklink.systems.databases.spellings import OperationSpellings
 
 ABSENT_KEY = encode_base64("absent")  # No client or task writes it.
 

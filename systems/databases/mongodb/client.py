@@ -25,13 +25,13 @@ from pymongo.read_concern import ReadConcern
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.mongodb.admin import DATABASE, Document, ServerCode
 from weaklink.systems.databases.mongodb.operations import MongoOperations
 from weaklink.systems.databases.mongodb.options import MongoOptions, MongoWriteConcern
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 _CLOSE_TIMEOUT_S = 0.5  # Short, because the server may be unreachable.
 _PROBE_TIMEOUT_S = 0.2

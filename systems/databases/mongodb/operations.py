@@ -17,11 +17,11 @@ from pymongo.asynchronous.database import AsyncDatabase
 from pymongo.errors import ClientBulkWriteException, PyMongoError
 from pymongo.read_concern import ReadConcern
 
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import sort_elements
 from weaklink.systems.databases.mongodb import spellings as forms
 from weaklink.systems.databases.mongodb.admin import Document
 from weaklink.systems.databases.mongodb.spellings import ELEMENTS, DocumentFilter
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 _Collection = AsyncCollection[Document]
 _NO_DOCUMENT = {"_id": "absent"}

@@ -44,13 +44,6 @@ from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.harness.interfaces.system import node_names
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import (
-    OBJECTS,
-    BuiltInDatabase,
-    ServerPackage,
-    make_settings,
-    nest_settings,
-)
 from weaklink.systems.databases.mongodb import admin
 from weaklink.systems.databases.mongodb.admin import CONFIG_SET, DATABASE, run_command
 from weaklink.systems.databases.mongodb.guarantees import declare_mongodb
@@ -61,6 +54,13 @@ from weaklink.systems.databases.mongodb.tasks import (
     MongoTaskAttempt,
     list_tasks,
     summarize_bulk_data,
+)
+from weaklink.systems.databases.server import (
+    OBJECTS,
+    BuiltInDatabase,
+    ServerPackage,
+    make_settings,
+    nest_settings,
 )
 
 REPLICA_SET = "weaklink"

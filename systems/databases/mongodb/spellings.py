@@ -14,9 +14,9 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.interfaces.features import Spelling
 from weaklink.systems.databases.mongodb.admin import CollectionSpec, Document
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 ELEMENTS = "element"  # The collection of all sets.
 _PADDING = Random(0).randbytes(4096)

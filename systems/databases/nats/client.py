@@ -30,7 +30,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.outcome import DefiniteFailureError
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
@@ -58,6 +57,7 @@ from weaklink.systems.databases.nats.spellings import (
     PULL_REQUESTS,
     configure_queue_consumer,
 )
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 READ_OPERATIONS = frozenset({"read", "elements"})
 RETRIED_OPERATIONS = frozenset({"add", "enqueue"})

@@ -8,7 +8,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.interfaces.external_system import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues
 from weaklink.nemesis.tolerance import FaultLimit
-from weaklink.systems.databases.fault_groups import (
+from weaklink.systems.databases.guarantees import (
     CLOCK_JUMPS,
     CLUSTER_FAULTS,
     MINORITY_DAMAGE,

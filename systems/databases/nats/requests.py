@@ -10,7 +10,6 @@ from uuid import uuid4
 
 from msgspec import json
 
-from weaklink.harness.clients.spellings import OperationSpellings
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.databases.nats.api import (
     NO_MESSAGE_FOUND,
@@ -21,6 +20,7 @@ from weaklink.systems.databases.nats.api import (
     request,
     to_node,
 )
+from weaklink.systems.databases.spellings import OperationSpellings
 
 Headers = Mapping[str, str]
 

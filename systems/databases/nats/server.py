@@ -44,12 +44,6 @@ from weaklink.harness.interfaces.external_system import (
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import (
-    OBJECTS,
-    BuiltInDatabase,
-    ServerPackage,
-    nest_settings,
-)
 from weaklink.systems.databases.nats.api import (
     OTHER_STREAM_NAME,
     STREAM_NAME,
@@ -79,6 +73,7 @@ from weaklink.systems.databases.nats.tasks import (
     list_tasks,
     send_statement,
 )
+from weaklink.systems.databases.server import OBJECTS, BuiltInDatabase, ServerPackage, nest_settings
 
 NAME_FILE = "name.conf"  # Has the new `server_name` of a server that has rejoined.
 SUBJECTS = ("set.>", "kv.>", "queue.>", "bulk.>")

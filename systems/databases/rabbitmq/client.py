@@ -26,11 +26,11 @@ from msgspec import UNSET, Struct, json
 from msgspec.structs import replace
 
 from weaklink.harness.clients.connection_throttle import ConnectionThrottle
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
 from weaklink.harness.interfaces.features import Spelling
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 CLOSE_TIMEOUT_S = 0.5  # Short, because the broker may be unreachable.
 DELIVERY_WAIT_S = 0.03  # How long `receive` waits for its consumer before it sends basic.get.

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.interfaces.external_system import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues, SettingRange
-from weaklink.systems.databases.fault_groups import (
+from weaklink.systems.databases.guarantees import (
     FAILOVER_CAUSES,
     MEMBER_CHANGES,
     MINORITY_DAMAGE,

@@ -42,13 +42,6 @@ from weaklink.harness.interfaces.external_system import (
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
-from weaklink.systems.databases.database import (
-    OBJECTS,
-    BuiltInDatabase,
-    ServerPackage,
-    format_section,
-    make_settings,
-)
 from weaklink.systems.databases.rabbitmq.client import (
     DEAD_LETTERING,
     RabbitMQClient,
@@ -61,6 +54,13 @@ from weaklink.systems.databases.rabbitmq.tasks import (
     RabbitMQTasks,
     format_erlang_name,
     list_tasks,
+)
+from weaklink.systems.databases.server import (
+    OBJECTS,
+    BuiltInDatabase,
+    ServerPackage,
+    format_section,
+    make_settings,
 )
 
 SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # The wrapper on PATH needs a dedicated user.

@@ -29,7 +29,6 @@ from weaklink.harness.clients.outcome import DefiniteFailureError, Indeterminate
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient
 from weaklink.harness.clients.redis_errors import find_rejection_tag
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import decode_register_or_list
 from weaklink.harness.history.op import FAIL, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
@@ -49,6 +48,7 @@ from weaklink.systems.databases.redis.requests import (
     locate_key,
 )
 from weaklink.systems.databases.redis.spellings import STRING
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas.
 GET_PRIMARY_COMMAND = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)

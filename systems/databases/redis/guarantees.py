@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.interfaces.external_system import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues
-from weaklink.systems.databases.fault_groups import (
+from weaklink.systems.databases.guarantees import (
     CLUSTER_FAULTS,
     CRASHES,
     FAILOVER_CAUSES,

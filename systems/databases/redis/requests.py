@@ -11,7 +11,6 @@ from zlib import crc32
 
 from msgspec import json
 
-from weaklink.harness.clients.spellings import OperationSpellings
 from weaklink.harness.clients.stored_values import (
     decode_register_or_list,
     decode_stored_value,
@@ -20,6 +19,7 @@ from weaklink.harness.clients.stored_values import (
 from weaklink.harness.history.op import Op
 from weaklink.systems.databases.redis.connection import Command
 from weaklink.systems.databases.redis.spellings import HASH, HASH_SET, TEMPLATES, ReplyDecoder
+from weaklink.systems.databases.spellings import OperationSpellings
 
 # The script that runs a request replaces this prefix of an argument with the previous reply. No
 # JSON text starts with it.

@@ -55,12 +55,6 @@ from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.harness.interfaces.system import manager_names
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import (
-    BuiltInDatabase,
-    ServerPackage,
-    format_section,
-    make_settings,
-)
 from weaklink.systems.databases.redis import tasks as redis_tasks
 from weaklink.systems.databases.redis.client import (
     MASTER_NAME,
@@ -80,6 +74,12 @@ from weaklink.systems.databases.redis.guarantees import declare_redis
 from weaklink.systems.databases.redis.options import RedisOptions
 from weaklink.systems.databases.redis.spellings import list_spellings
 from weaklink.systems.databases.redis.tasks import POLL_INTERVAL_S, TaskContext
+from weaklink.systems.databases.server import (
+    BuiltInDatabase,
+    ServerPackage,
+    format_section,
+    make_settings,
+)
 
 # The sections of a sentinel's directives, and of what only the command SENTINEL DEBUG can set.
 SENTINEL = "sentinel"

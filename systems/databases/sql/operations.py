@@ -28,7 +28,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.clients.declarations import NO_DECLARATIONS, OutcomeDeclarations
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.clients.spellings import OperationSpellings, SpellingChooser
 from weaklink.harness.clients.stored_values import (
     decode_register_or_list,
     decode_stored_value,
@@ -36,6 +35,7 @@ from weaklink.harness.clients.stored_values import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 from weaklink.systems.databases.sql import spellings as steps
 from weaklink.systems.databases.sql.options import SqlIsolation
 from weaklink.systems.databases.sql.session import (

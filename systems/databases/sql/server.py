@@ -30,7 +30,7 @@ from weaklink.harness.interfaces.external_system import ClusterContext, External
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.bootstrap import BootstrapTasks
-from weaklink.systems.databases.database import OBJECTS, BuiltInDatabase, make_settings
+from weaklink.systems.databases.server import OBJECTS, BuiltInDatabase, make_settings
 from weaklink.systems.databases.sql.client import PlanStatements, check_statements
 from weaklink.systems.databases.sql.operations import (
     BUILT_IN_SQL_OPERATIONS,

@@ -28,7 +28,7 @@ from weaklink.harness.interfaces.external_system import (
 from weaklink.harness.interfaces.features import Feature, Task
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import ADD_NODE, Role
-from weaklink.systems.databases.database import BuiltInDatabase, format_section, make_settings
+from weaklink.systems.databases.server import BuiltInDatabase, format_section, make_settings
 from weaklink.systems.databases.zookeeper.client import (
     ANY_VERSION,
     READ_OPERATIONS,

@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.base.log import LOGGER, log_command, log_to_stderr, redacting
 from weaklink.harness.cli.main import main
-from weaklink.systems.databases.database import database_password
+from weaklink.systems.databases.server import database_password
 
 PLAN = "{system: toy, nodes: 1, workload: register, time_limit: 1s, recovery_time: 0s, rate: 99}"
 

@@ -24,13 +24,13 @@ from weaklink.harness.history.op import SPELLINGS_REPORT, Op, invoke
 from weaklink.harness.interfaces.external_system import ClusterContext, ExternalClient, NodeAddress
 from weaklink.harness.machine.installer.installation import Installation
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
-from weaklink.systems.databases.database import database_password
 from weaklink.systems.databases.redis.client import PrimaryFinder
 from weaklink.systems.databases.redis.connection import execute_once
 from weaklink.systems.databases.redis.options import RedisOperationOptions, RedisOptions
 from weaklink.systems.databases.redis.requests import RedisRequest
 from weaklink.systems.databases.redis.server import RedisSystem, ValkeySystem
 from weaklink.systems.databases.redis.spellings import HASH, HASH_SET
+from weaklink.systems.databases.server import database_password
 
 pytest.importorskip("redis")
 pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.timeout(600)]

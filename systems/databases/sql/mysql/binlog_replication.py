@@ -26,7 +26,7 @@ from weaklink.harness.interfaces.external_system import (
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import ServerPackage, format_section, make_settings
+from weaklink.systems.databases.server import ServerPackage, format_section, make_settings
 from weaklink.systems.databases.sql.mysql.guarantees import declare_mysql
 from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.server import MariaDbDatabase, format_option_file

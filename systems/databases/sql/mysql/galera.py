@@ -35,7 +35,7 @@ from weaklink.harness.interfaces.external_system import (
 )
 from weaklink.harness.interfaces.features import Feature, Task
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
-from weaklink.systems.databases.database import format_section, make_settings
+from weaklink.systems.databases.server import format_section, make_settings
 from weaklink.systems.databases.sql.mysql.guarantees import declare_galera
 from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.server import MariaDbDatabase, format_option_file

@@ -20,7 +20,7 @@ from weaklink.harness.interfaces.external_system import (
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
-from weaklink.systems.databases.database import format_section, make_settings
+from weaklink.systems.databases.server import format_section, make_settings
 from weaklink.systems.databases.sql import server as sql
 from weaklink.systems.databases.sql.mysql.client import ASYNCMY, MySqlSession
 from weaklink.systems.databases.sql.mysql.guarantees import declare_mariadb

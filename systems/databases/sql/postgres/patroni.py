@@ -29,7 +29,7 @@ from weaklink.harness.interfaces.external_system import (
 )
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import (
+from weaklink.systems.databases.server import (
     OBJECTS,
     ServerPackage,
     format_section,

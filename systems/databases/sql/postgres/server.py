@@ -32,7 +32,7 @@ from weaklink.harness.interfaces.external_system import (
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.database import ServerPackage, format_section, make_settings
+from weaklink.systems.databases.server import ServerPackage, format_section, make_settings
 from weaklink.systems.databases.sql import server as sql
 from weaklink.systems.databases.sql.operations import is_standby, set_isolation
 from weaklink.systems.databases.sql.postgres.client import ASYNCPG, PostgresSession

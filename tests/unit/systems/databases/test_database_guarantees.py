@@ -22,7 +22,7 @@ from weaklink.harness.search.random_plans.tolerated_faults import (
     DISK_LOSSES,
     list_maintenance_tasks,
 )
-from weaklink.systems.databases.fault_groups import NETWORK_FAULTS
+from weaklink.systems.databases.guarantees import NETWORK_FAULTS
 
 
 @pytest.mark.parametrize("database", DATABASES)

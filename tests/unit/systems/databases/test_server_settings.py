@@ -14,7 +14,7 @@ from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddr
 from weaklink.harness.interfaces.server_settings import ReportsSettings, SettingReason
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.systems import EXTERNAL_SYSTEMS
-from weaklink.systems.databases.database import database_password
+from weaklink.systems.databases.server import database_password
 
 DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})
 

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.log import redact, register_secret
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.clients.connection_throttle import ConnectionThrottle
-from weaklink.harness.clients.spellings import SpellingChooser
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import (
     ClusterContext,
@@ -35,6 +34,7 @@ from weaklink.harness.interfaces.server_settings import (
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.machine.installer.spec import matches_version
 from weaklink.systems.databases.options import DatabaseOptions
+from weaklink.systems.databases.spellings import SpellingChooser
 
 OptionsT = TypeVar("OptionsT", bound=DatabaseOptions)
 # The section of the tables, queues and streams that Weaklink creates.

@@ -17,9 +17,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.history.op import SPELLINGS_REPORT, Op
-from weaklink.harness.interfaces.features import Feature, group_by_step
-
-ALL_SPELLINGS = "all"
+from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature, group_by_step
 
 
 class SpellingChooser:
