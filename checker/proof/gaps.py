@@ -32,6 +32,8 @@ class GapCode(StrEnum):
     ADAPTER_TASK_FAILED = "adapter-task-failed"
     EPISODE_UNAVAILABLE = "episode-unavailable"
     DURABILITY_NOT_TESTED = "durability-not-tested"
+    LOGS_NOT_CHECKED = "logs-not-checked"
+    SESSIONS_NOT_MOVED = "sessions-not-moved"
 
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import combinations, islice
-from operator import eq
+from itertools import combinations
 from typing import Any
 
 from msgspec import UNSET
@@ -13,17 +12,20 @@ from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
+from weaklink.harness.analysis.backlogs import find_backlog
 from weaklink.harness.analysis.replica_lag import is_delayed
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.values import value_key, values_equal
+from weaklink.harness.history.values import values_equal
 from weaklink.harness.interfaces.state_machine import group_replicas
 from weaklink.nemesis.actions import REMOVE_NODE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 
 ABSENT = object()
+MIN_NUMBERED_ENTRIES = 3  # In a shorter log, a key or a term can look like a count.
 LAG_REMEDY = (
     "Look in the nodes' logs for an error that stopped the replication. If replicas may lag for "
     "this long by design, set the plan's `recovery_time` to the longest lag, as in "
@@ -34,10 +36,12 @@ LAG_REMEDY = (
 class ConvergenceChecker:
     """Compares the digests of the nodes' final states.
 
-    A node is *lagging* if its log is a proper prefix of another node's. Without logs, it is
-    lagging if its state was still changing, or a fault was still holding its messages. It may still
-    catch up, so the verdict is unknown instead of invalid. Each replica group, such as one chain of
-    several, is compared separately. A node that has not rejoined its group counts as lagging.
+    A node is *lagging* if its log is a proper prefix of another node's. Without logs that can be
+    compared, it is lagging if its state was still changing, or a fault or a backlog was still
+    holding its messages. It may still catch up, so the verdict is unknown instead of invalid.
+
+    Each replica group, such as one chain of several, is compared separately. A node that has not
+    rejoined its group counts as lagging.
 
     Args:
         nodes: All replicas, if known. A system with only one replica converges trivially. Other
@@ -67,8 +71,11 @@ class ConvergenceChecker:
         }
 
         all_lagging: dict[NodeId, str] = {}
+        gaps: list[Gap] = []
         for replicas in [*_split_by_group(states), *group_replicas(others)]:
-            has_logs = any(state.log for state in replicas.values())
+            if gap := _find_log_gap(replicas):
+                gaps.append(gap)
+            has_logs = not gap and any(state.log for state in replicas.values())
             if has_logs:
                 lagging = _find_lagging_nodes(replicas)
             else:
@@ -114,13 +121,15 @@ class ConvergenceChecker:
             return CheckResult.unknown(
                 FindingCode.REPLICA_STATE_MISSING.finding(message, nodes=unreported), data
             )
-        return CheckResult(Verdict.VALID, None, data)
+        return CheckResult(Verdict.VALID, None, data, gaps=tuple(gaps))
 
 
 def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
     """Return a violation if two nodes committed different entries at one place in their logs."""
     for (first, first_state), (second, second_state) in combinations(sorted(states.items()), 2):
         if first_state.log == second_state.log:
+            continue
+        if not _can_compare_logs(first_state.log, second_state.log):
             continue
         first_log = _log_by_index(first_state)
         second_log = _log_by_index(second_state)
@@ -130,7 +139,7 @@ def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
             if not _entries_match(entry, second_log.get(index, entry))
         )
         index = next(conflicts, None)
-        if index is None or _may_be_compacted(first_state.log, second_state.log):
+        if index is None:
             continue
         message = (
             f"the committed logs disagree: entry {index} is "
@@ -143,27 +152,52 @@ def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
     return None
 
 
-def _may_be_compacted(first: Sequence[Any], second: Sequence[Any]) -> bool:
-    """Return whether two logs without indexes may be parts of the same log.
+def _can_compare_logs(first: Sequence[Any], second: Sequence[Any]) -> bool:
+    """Return whether two logs show where their entries are, or one is a prefix of the other.
 
-    They may if the end of one is the start of the other, if they have nothing in common, or if one
-    only omits entries of the other, as after it has dropped overwritten values.
+    Otherwise compaction can explain any difference: each node may have dropped what the other has.
     """
-    if _has_indexes(first) and _has_indexes(second):
+    if all(_has_indexes(log) or _numbers_its_entries(log) for log in (first, second)):
+        return True
+    return all(map(values_equal, first, second))
+
+
+def _numbers_its_entries(log: Sequence[Any]) -> bool:
+    """Return whether one field counts the entries from 0 or 1, so that none can be missing.
+
+    >>> _numbers_its_entries([[1, "a"], [2, "b"], [3, "c"]])
+    True
+    >>> _numbers_its_entries([{"seq": 1}, {"seq": 3}, {"seq": 4}])
+    False
+    """
+    if len(log) < MIN_NUMBERED_ENTRIES:
         return False
-    keys = list(map(value_key, first)), list(map(value_key, second))
-    if set(keys[0]).isdisjoint(keys[1]):
-        return True
-    shorter, longer = sorted(keys, key=len)
-    remaining = iter(longer)
-    if all(key in remaining for key in shorter):
-        return True
-    return any(
-        all(map(eq, islice(earlier, start, None), later))
-        for earlier, later in (keys, keys[::-1])
-        for start, key in enumerate(earlier)
-        if key == later[0]
-    )
+    for field, first in _list_fields(log[0]).items():
+        if type(first) is int and first in (0, 1):
+            numbers = [_list_fields(entry).get(field) for entry in log]
+            if values_equal(numbers, list(range(first, first + len(log)))):
+                return True
+    return False
+
+
+def _list_fields(entry: Any) -> Mapping[Any, Any]:
+    if isinstance(entry, list | tuple):
+        return dict(enumerate(entry))
+    return entry if isinstance(entry, dict) else {}
+
+
+def _find_log_gap(states: Mapping[NodeId, NodeState]) -> Gap | None:
+    """Return the gap of two logs that differ, but may only have been compacted differently."""
+    for first, second in combinations(sorted(states), 2):
+        if not _can_compare_logs(states[first].log, states[second].log):
+            return Gap(
+                GapCode.LOGS_NOT_CHECKED,
+                f"the logs of {first} and {second} differ, but without indexes, a conflict cannot "
+                "be told from compaction",
+                "In `dump`, make each log entry a dictionary with an `index`. If the nodes share "
+                "no order, pass `[]` as the log.",
+            )
+    return None
 
 
 def _has_indexes(log: Sequence[Any]) -> bool:
@@ -207,12 +241,15 @@ def _find_unsettled_nodes(
     """Return the nodes whose states are not final, each with the reason, if the replicas differ."""
     if len({state.digest for state in states.values()}) == 1:
         return {}
+    backlog = find_backlog(history, history.end_time, history.end_time)
     unsettled = {}
     for node, state in sorted(states.items()):
         if state.is_changing:
             unsettled[node] = f"{node} was behind, and still applying changes"
         elif is_delayed(history, node, history.end_time):
             unsettled[node] = f"{node} may be behind, because a delay had not run out"
+        elif backlog:
+            unsettled[node] = f"{node} may be behind, because {backlog}"
     return unsettled
 
 

@@ -17,6 +17,7 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.overload import LoadEvidence
+from weaklink.harness.analysis.backlogs import find_backlog
 from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_ledger
 from weaklink.harness.analysis.outages import find_failure_series
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
@@ -96,6 +97,10 @@ class RecoveryVerdict:
         message = _describe_failure(self._ledger, failure)
         if damaged := self._list_failing_damaged_nodes():
             return explain_outage_after_corruption(message, damaged)
+        if request and (backlog := find_backlog(self._history, request.start, request.end)):
+            return FindingCode.CLUSTER_OVERLOADED.finding(
+                f"{message}; the cause may be overload, because {backlog}", time_ns=request.start
+            )
         if request and (doubt := self._find_doubt(failure, request)):
             reason, remedy = doubt
             return FindingCode.RECOVERY_NOT_OBSERVED.finding(

@@ -27,6 +27,7 @@ from weaklink.checker.interface import (
     worst_verdict,
 )
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.transactions.allowed_anomalies import (
     TooManyReadsError,
     detach_reads,
@@ -102,6 +103,12 @@ LEVEL_ALLOWING_CYCLE = {
     "G-single": "monotonic-atomic-view",
     "G1c": "read-uncommitted",
 }
+_STATIONARY_SESSIONS = Gap(
+    GapCode.SESSIONS_NOT_MOVED,
+    "no session moved between nodes, so the session guarantees were hardly tested",
+    "Set `round_robin_reads: true` in the workload, or add a fault that makes clients change "
+    "their node. Accept this gap if your system makes its promise only to clients that stay.",
+)
 
 
 class TransactionChecker(StagedChecker):
@@ -122,7 +129,6 @@ class TransactionChecker(StagedChecker):
     - `models`: the verdict for each level that was decided.
     - `strongest`: a level that holds while no stronger one is known to, or "none".
     - `statement`: a one-line summary of the two, with the kinds of anomaly if there are several.
-      After a pass of plain operations, it says if no session moved between nodes.
     - `names`: the number of anomalies of each name. All anomalous reads count, but of the cycles
       only the examples that are reported.
     - `unchecked_reads`: with deletes, the number of reads of an absent key that were left out.
@@ -379,15 +385,15 @@ class TransactionChecker(StagedChecker):
             level in SESSION_LEVELS or level.order == SESSION_ORDER for level in requested
         )
         is_session_pass = verdict == Verdict.VALID and txns.is_plain and is_session_level
-        if is_session_pass and _has_only_stationary_sessions(txns.history):
-            data["statement"] += "; no session moved between nodes, so this pass shows little"
+        is_untested = is_session_pass and _has_only_stationary_sessions(txns.history)
         if verdict == Verdict.VALID and data.get("unchecked_reads"):
             reads = formatting.pluralize(data["unchecked_reads"], "read")
             data["statement"] += f"; left out {reads} of an absent key with several explanations"
         if verdict == Verdict.UNKNOWN:
             causes = (results[level].cause for level in requested)
             return CheckResult.unknown(next(filter(None, causes)), data)
-        result = CheckResult(Verdict.VALID, None, data)
+        gaps = (_STATIONARY_SESSIONS,) if is_untested else ()
+        result = CheckResult(Verdict.VALID, None, data, gaps=gaps)
         if verdict == Verdict.INVALID:
             result = _invalid_result(txns, anomalies, cycles, data)
 

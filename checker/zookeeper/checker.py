@@ -41,6 +41,7 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, CheckStages, Detail, StagedChecker
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.zookeeper.committed_log import CommittedLog
 from weaklink.checker.zookeeper.consistency_levels import ZXID_REUSED, add_consistency_levels
 from weaklink.checker.zookeeper.order_search import check_by_search
@@ -150,8 +151,8 @@ class ZooKeeperChecker(StagedChecker):
                 # znodes.
                 retry = _check_by_zxid(index, budget, number_by_cversion=True)
                 result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
-            if gap := find_watch_gap(index):
-                result = replace(result, gaps=(gap,))
+            gaps = (find_watch_gap(index), _find_log_gap(index.log))
+            result = replace(result, gaps=tuple(filter(None, gaps)))
             yield replace(result, omitted=(Detail.CONSISTENCY_LEVELS,))
             yield add_consistency_levels(result, index, budget)
 
@@ -207,6 +208,18 @@ def _check_by_zxid(
     )
     suffix = remaining_suffix(len(violations) - 1, "violation", "violations")
     return replace(result, message=result.anomalies[0].description + suffix)
+
+
+def _find_log_gap(log: CommittedLog) -> Gap | None:
+    if log.missing_reason is None:
+        return None
+    return Gap(
+        GapCode.LOGS_NOT_CHECKED,
+        "that the servers' logs agree, that they have every acknowledged write, and that ephemeral "
+        f"znodes end with their session (Z7 to Z9) was not checked: {log.missing_reason}",
+        "Save each server's committed log as NODE/log.jsonl, and check that directory. Apache "
+        "ZooKeeper reports none.",
+    )
 
 
 def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -> dict[str, str]:

@@ -205,6 +205,7 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - `PROPERTY_F`: an evaluation of a property, in the format of apps/docs/reference/properties.md.
     - `STUB_CALL_F`: a request to a stub service; see apps/services/stubs/calls.py.
     - `EVENT_LIMIT_F`: the number of events that the simulator has handled. Generators see it.
+    - "backlog": a node or link that had no rest; see harness/analysis/backlogs.py.
     - "logged" and "assertion": see harness/run/log_monitor.py.
 
     Set `session`, `node` and `position` in `fields` if they are known.

@@ -27,6 +27,7 @@ class Guarantee(Struct, frozen=True, kw_only=True):
         cluster_sizes: The values of `nodes` for which it holds, if not all of the system's.
         extra_faults: The faults that the system excludes with `system_options`, but under which
             this promise holds, because its workload allows the damage that they do.
+        accepted_gaps: The codes of the gaps that no run of the system can avoid.
         source: Where the promise is documented, preferably as a URL.
     """
 
@@ -36,6 +37,7 @@ class Guarantee(Struct, frozen=True, kw_only=True):
     name: str = ""
     cluster_sizes: tuple[int, ...] = ()
     extra_faults: tuple[str, ...] = ()
+    accepted_gaps: tuple[str, ...] = ()
     source: str = ""
 
     @property

@@ -7,8 +7,8 @@ file or global randomness.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct
 
@@ -212,6 +212,15 @@ class NodeStateMachine(Protocol):
         return {}
 
 
+@runtime_checkable
+class SupportsDumpWithoutLog(Protocol):
+    """A node that can report its state quickly, for the comparisons of replicas during a run."""
+
+    def dump_without_log(self) -> NodeState | None:
+        """Return what `dump` returns, except that the log may be empty."""
+        ...
+
+
 class ClientStateMachine(Protocol):
     """The protocol logic of a client, without I/O.
 
@@ -272,8 +281,7 @@ def format_log_event(event: str, data: Mapping[str, Any]) -> str:
 
 def dump_for_comparison(node: NodeStateMachine) -> NodeState | None:
     """Return a node's `dump`, or its quicker `dump_without_log` if it has one."""
-    dump: Callable[[], NodeState | None] = getattr(node, "dump_without_log", node.dump)
-    return dump()
+    return node.dump_without_log() if isinstance(node, SupportsDumpWithoutLog) else node.dump()
 
 
 def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]:

@@ -170,6 +170,8 @@ def _write_plan(name: str, guarantee: Guarantee, assignments: Sequence[str]) -> 
         "driver": "sim" if isinstance(system, StateMachineSystem) else "live",
         "nodes": sizes[0],
     }
+    if guarantee.accepted_gaps:
+        document["accept_gaps"] = list(guarantee.accepted_gaps)
     if guarantee.extra_faults:
         document["fuzz"] = {"tolerated_faults": list(guarantee.extra_faults)}
     return document

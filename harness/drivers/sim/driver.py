@@ -18,6 +18,7 @@ from weaklink.harness.base.errors import (
     stable_exception_name,
 )
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.drivers.sim.backlog_recorder import BacklogRecorder
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
 from weaklink.harness.drivers.sim.cluster import SimNetwork
 from weaklink.harness.drivers.sim.fault_target import SimCluster
@@ -191,6 +192,7 @@ class SimRun:
         self._message_counters = MessageCounters([node.name for node in self._replicas])
         resources = self._list_limited_resources()
         self._busy_times = BusyTimeCounters(resources) if resources else None
+        self._backlogs = BacklogRecorder(sim) if resources or bandwidth else None
 
     def _list_limited_resources(self) -> list[NodeResource]:
         resources = []
@@ -443,6 +445,8 @@ class SimRun:
         now = self._sim.now - self._options.warmup
         if self._liveness and op.is_client:
             self._liveness.on_completion(op, now)
+        if self._backlogs and op.is_client and (event := self._backlogs.find_event(op)):
+            self._report_observation(event)
         self._read_counters(now)
         self._commands.extend(self._interpreter.on_completion(op, now))
 

@@ -18,7 +18,7 @@ from weaklink.harness.plan.migration.prerelease import (
     PRERELEASE_SYSTEM_DEFAULTS,
     migrate_from_prerelease,
 )
-from weaklink.harness.plan.migration.tree_edits import accept_gap, add_defaults, get_name
+from weaklink.harness.plan.migration.tree_edits import accept_gap, add_defaults, find_name, get_name
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.plan.yaml_source import PlanNode, build_tree
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE
@@ -64,6 +64,12 @@ def migrate_from_format_1(tree: PlanNode, run_dir: Path) -> None:
         accept_gap(tree, GapCode.OPERATION_NOT_TESTED)
     if LOSE_UNSYNCED.name in faults:
         accept_gap(tree, GapCode.DURABILITY_NOT_TESTED)
+    # These were only remarks of a check that passed.
+    system = find_name(tree, "system")
+    if is_import_path(system) or (system != "zookeeper" and find_name(tree, "workload") == "tree"):
+        accept_gap(tree, GapCode.LOGS_NOT_CHECKED)
+    if workload and workload.child("level") and find_name(tree, "workload") == "register":
+        accept_gap(tree, GapCode.SESSIONS_NOT_MOVED)
 
 
 def has_changed_rules(version: int, check: str, saved_codes: Collection[str]) -> bool:

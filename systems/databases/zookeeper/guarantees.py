@@ -28,6 +28,7 @@ _GUARANTEES = (
         workload="tree",
         workload_options={"syncs": 0},  # The checker expects more of a sync than the manual does.
         system_options=_QUORUM_READS,
+        accepted_gaps=("logs-not-checked",),  # The servers do not report their logs.
         source=f"{_MANUAL}/zookeeperProgrammers.html#ch_zkGuarantees",
     ),
 )

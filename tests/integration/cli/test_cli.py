@@ -876,7 +876,10 @@ ZNODE_HISTORY = (
 def test_check_verifies_zookeeper_guarantees(capsys: Output) -> None:
     Path("good.jsonl").write_text(ZNODE_HISTORY % 1)
     Path("bad.jsonl").write_text(ZNODE_HISTORY % 2)
-    assert main(["check", "good.jsonl", "--model", "zookeeper"]) == 0
+    command = ["check", "good.jsonl", "--model", "zookeeper"]
+    assert main(command) == 2
+    assert "accept_gaps: [logs-not-checked]" in capsys.readouterr().out
+    assert main([*command, "--accept-gap", "logs-not-checked"]) == 0
     out = capsys.readouterr().out
     assert out.startswith("PASS  good.jsonl  (zookeeper, ")
     assert "valid: as consistent as ZooKeeper guarantees; whether it is linearizable is " in out

@@ -182,6 +182,7 @@ def test_bundled_tree_workload_runs_unchanged_on_zookeeper(tmp_path: Path, run_t
         kill,
         rate=150.0,
         thresholds=Thresholds(min_ok_ops=1),
+        accept_gaps=("logs-not-checked",),
     )
     result = run_until_conclusive(plan, tmp_path)
     check = result.results["zookeeper"]

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders.histories import history_from_rows, ok_op
+from tests.support.seeds import Seeds
 from weaklink import ConvergenceChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import Checker, CheckResult, Verdict
@@ -140,21 +143,52 @@ def number_entries(first_index: int, values: str) -> list[Any]:
     return [{"index": index, "value": value} for index, value in enumerate(values, first_index)]
 
 
+def count_entries(values: str, start: int = 1) -> list[Any]:
+    return [[number, value] for number, value in enumerate(values, start)]
+
+
+def compare_logs(first: list[Any], second: list[Any], second_state: NodeState | None = None) -> str:
+    """Return the verdict on two nodes with the same state, or the code of its gap."""
+    other = replace(second_state or dump("a"), log=second)
+    dumps = {"n1": NodeState(first, None, "a"), "n2": other}
+    result = run_checker(ConvergenceChecker(), history_from_rows(dumps=dumps))
+    return str(result.gaps[0].code if result.gaps else result.verdict)
+
+
 @pytest.mark.parametrize(
-    ("first", "second", "verdict"),
+    ("first", "second", "expected"),
     [
-        (list("abc"), list("axc"), Verdict.INVALID),
-        (list("abc"), list("xbc"), Verdict.INVALID),
-        (list("abc"), list("ab"), Verdict.VALID),
-        (list("abc"), list("bcd"), Verdict.VALID),
-        (list("abcd"), list("bd"), Verdict.VALID),
-        (list("abcd"), list("cb"), Verdict.INVALID),
-        (list("ab"), list("cd"), Verdict.VALID),
-        (number_entries(1, "abc"), number_entries(2, "bc"), Verdict.VALID),
-        (number_entries(1, "ab"), number_entries(2, "x"), Verdict.INVALID),
+        (number_entries(1, "abc"), number_entries(2, "bc"), "valid"),
+        (number_entries(1, "ab"), number_entries(2, "x"), "invalid"),
+        (count_entries("abcd"), count_entries("abc"), "valid"),
+        (count_entries("abc"), count_entries("xbc"), "invalid"),
+        (count_entries("abc", 0), count_entries("axcd", 0), "invalid"),
+        (count_entries("abcd"), count_entries("bcd", 2), "logs-not-checked"),
+        (count_entries("a"), count_entries("x"), "logs-not-checked"),
+        (list("abc"), list("ab"), "valid"),
+        (list("abc"), list("axc"), "logs-not-checked"),
+        (list("abcd"), list("bd"), "logs-not-checked"),
+        (list("ab"), list("cd"), "logs-not-checked"),
     ],
 )
-def test_logs_must_agree_even_if_states_do(first: Any, second: Any, verdict: Verdict) -> None:
-    """A log without indexes may start after a snapshot."""
-    dumps = {"n1": NodeState(first, None, "a"), "n2": NodeState(second, None, "a")}
-    assert run_checker(ConvergenceChecker(), history_from_rows(dumps=dumps)).verdict == verdict
+def test_logs_must_agree_even_if_states_do(first: Any, second: Any, expected: str) -> None:
+    assert compare_logs(first, second) == expected
+
+
+def test_compaction_is_never_a_conflict_and_a_conflict_never_passes(seeds: Seeds) -> None:
+    for seed in seeds(200):
+        rng = Random(seed)
+        log = [["put", rng.random()] for _ in range(rng.randint(1, 8))]
+        if rng.random() < 0.5:
+            log = [[number, *entry[1:]] for number, entry in enumerate(log, 1)]
+        parts = [[entry for entry in log if rng.random() < 0.8] for _ in range(2)]
+        assert compare_logs(*parts) != "invalid"
+        changed = [list(entry) for entry in log]
+        rng.choice(changed)[1] = "other"
+        assert compare_logs(log, changed) != "valid"
+
+
+def test_log_without_indexes_does_not_rule_out_a_lag() -> None:
+    changing = NodeState([], None, "b", is_changing=True)
+    assert compare_logs(list("cd"), list("bc"), changing) == "unknown"
+    assert compare_logs(list("cd"), list("bc"), dump("b")) == "invalid"

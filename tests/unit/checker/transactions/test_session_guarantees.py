@@ -227,14 +227,14 @@ def test_level_given_as_a_model_leads_to_the_options_that_check_it(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("system", "round_robin_reads", "has_warning"),
+    ("system", "round_robin_reads", "has_gap"),
     [("raft", False, True), ("raft", True, False), ("zookeeper", True, True)],
 )
-def test_pass_says_if_no_session_moved(
-    system: str, round_robin_reads: bool, has_warning: bool
+def test_run_in_which_no_session_moved_is_unknown(
+    system: str, round_robin_reads: bool, has_gap: bool
 ) -> None:
     workload = {"name": "register", "level": RYW, "round_robin_reads": round_robin_reads}
     plan = {"system": system, "workload": workload, "time_limit": "1s", "wait_until_ready": True}
     result = run_plan(load_plan(plan), RunOptions(results_dir=None))
-    assert result.exit_code == 0
-    assert ("no session moved" in result.results["consistency"].data["statement"]) == has_warning
+    codes = [gap.code for gap in result.results["consistency"].gaps]
+    assert (result.exit_code, codes) == ((2, ["sessions-not-moved"]) if has_gap else (0, []))

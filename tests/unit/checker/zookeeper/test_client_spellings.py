@@ -25,7 +25,7 @@ def judge(*steps: tuple[Any, ...]) -> str:
         fields = {"session": 7, "position": zxid} | ({"error": error[0]} if error else {})
         rows += [(0, "invoke", f, argument), (0, "fail" if error else "ok", f, result, fields)]
     history = history_from_rows(*((time, *row) for time, row in enumerate(rows)))
-    return str(check(history, "zookeeper").verdict)
+    return str(check(history, "zookeeper", accept_gaps=["logs-not-checked"]).verdict)
 
 
 @pytest.mark.parametrize(

@@ -104,6 +104,20 @@ def test_old_failure_is_retried_if_the_plan_still_demands_as_much(
     assert is_covered_by(failed, [base]) == is_retried
 
 
+@pytest.mark.parametrize(
+    ("keys", "gaps"),
+    [
+        ("system: zookeeper\nworkload: tree", ()),
+        ("system: zookeeper-server\nworkload: tree", ("logs-not-checked",)),
+        ("system: 'my:Chain'\nworkload: set", ("logs-not-checked",)),
+        ("system: raft\nworkload: {name: register, level: causal}", ("sessions-not-moved",)),
+    ],
+)
+def test_former_remarks_are_accepted_gaps(keys: str, gaps: tuple[str, ...], tmp_path: Path) -> None:
+    (tmp_path / "plan.yaml").write_text(f"{keys}\n{FORMAT_1}")
+    assert read_plan(tmp_path / "plan.yaml").accept_gaps == gaps
+
+
 def test_service_named_client_is_no_client() -> None:
     options = {"services": {"client": {"redis": {}}}}
     assert add_former_outcomes(options) == options
