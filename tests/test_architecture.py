@@ -69,6 +69,7 @@ IO_BOUNDARY = (
     "weaklink.harness.interactive",
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.vm",
+    "weaklink.harness.replay",
     "weaklink.harness.run.guest_main",
     "weaklink.apps.simulation",
     "weaklink.harness.history.recorder",

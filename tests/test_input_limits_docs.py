@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.support.paths import ROOT
 from weaklink.harness.base import input_limits
-from weaklink.harness.drivers.vm.replay import bundle
 from weaklink.harness.plan import env_files, fuzz_options, matrix, schema
+from weaklink.harness.replay import bundle
 from weaklink.harness.results import run_directory
 
 

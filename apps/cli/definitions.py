@@ -338,7 +338,7 @@ def replay(debug: str, **options: Any) -> int:
     from weaklink.apps.cli.replay import add_breakpoint
     from weaklink.harness.build.plan_loader import find_run_directory
     from weaklink.harness.cli.commands.run import run_again
-    from weaklink.harness.run.replay import prepare_replay
+    from weaklink.harness.replay.saved_run import prepare_replay
 
     results_dir = options["results_dir"]
     run_dir = find_run_directory(options["run"], results_dir or Path("results"))

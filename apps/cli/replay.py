@@ -14,7 +14,7 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.run.replay import ReplaySetup
+from weaklink.harness.replay.saved_run import ReplaySetup
 
 
 def add_breakpoint(replay: ReplaySetup, node: str, time_text: str) -> ReplaySetup:

@@ -3,7 +3,7 @@
 - `driving` executes the workload and the faults, while `log_monitor` reads the nodes' logs.
   `guest_main` does the same inside a guest of the driver `vm`.
 - `saving` keeps or discards the run's directory, and writes its report.
-- `failure_replay` repeats a failed simulated run at once, and `replay` repeats a saved run.
+- `failure_replay` repeats a failed simulated run at once.
 - `smoke` performs each operation once, without faults.
 
 A simulated run with a violation is repeated in a simulator that tracks each message, to save the

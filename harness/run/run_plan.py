@@ -17,11 +17,6 @@ from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.check.accepted_failures import put_new_finding_first
 from weaklink.harness.check.run_checks import start_checks
-from weaklink.harness.check.run_summary import (
-    build_run_result,
-    measure_time_use,
-    summarize_verdicts,
-)
 from weaklink.harness.check.stored_files import find_file_kinds
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
@@ -35,6 +30,7 @@ from weaklink.harness.run.driving import (
 from weaklink.harness.run.failure_replay import replay_failure
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.saving import RunSaver
+from weaklink.harness.run.summary import build_run_result, measure_time_use, summarize_verdicts
 
 _DEFAULT_OPTIONS = RunOptions()
 

@@ -15,14 +15,9 @@ from weaklink.harness.base.sizes import format_size
 from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.layout import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.drivers.vm.replay.bundle import (
-    FILES_PREFIX,
-    RUN_PREFIX,
-    Bundle,
-    is_bundle_file,
-)
-from weaklink.harness.drivers.vm.replay.packing import pack_run
 from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
+from weaklink.harness.replay.bundle import FILES_PREFIX, RUN_PREFIX, Bundle, is_bundle_file
+from weaklink.harness.replay.packing import pack_run
 from weaklink.harness.results.repro_command import executable_name
 
 # The summary shows this many levels below the root, the home and the working directory.

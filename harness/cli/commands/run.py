@@ -30,13 +30,13 @@ from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.publishing.reports import refresh_index, write_reports
+from weaklink.harness.replay.saved_run import ReplaySetup, compare_histories, prepare_replay
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import CheckOutcome, RunResult
-from weaklink.harness.run.replay import ReplaySetup, compare_histories, prepare_replay
 
 if TYPE_CHECKING:
-    from weaklink.harness.drivers.vm.replay.guest_replay import RecordedRun
+    from weaklink.harness.replay.guest_replay import RecordedRun
 
 MAX_NOT_RUN_SHOWN = 10
 
@@ -217,10 +217,7 @@ def replay_saved_run(name: str, results_dir: Path | None, *, record: bool) -> in
         results_dir: Where to save the new run. None selects the original's results directory.
         record: Whether to record the new run's messages even if it has no violation.
     """
-    from weaklink.harness.drivers.vm.replay.guest_replay import (
-        describe_changed_inputs,
-        open_recorded_run,
-    )
+    from weaklink.harness.replay.guest_replay import describe_changed_inputs, open_recorded_run
 
     changed_inputs = ""
     if recorded := open_recorded_run(name, results_dir):
@@ -232,7 +229,7 @@ def replay_saved_run(name: str, results_dir: Path | None, *, record: bool) -> in
 
 
 def _replay_guest(run: RecordedRun, results_dir: Path | None) -> int:
-    from weaklink.harness.drivers.vm.replay.guest_replay import replay_recorded_run
+    from weaklink.harness.replay.guest_replay import replay_recorded_run
 
     plan = run.plan
     with show_run_progress(plan, f"{plan.name} (replay of seed {plan.seed})") as display:

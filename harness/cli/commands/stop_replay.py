@@ -11,9 +11,9 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.progress import show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.drivers.vm.replay.guest_replay import open_recorded_run
-from weaklink.harness.drivers.vm.replay.guest_stop import StoppedReplay, stop_recorded_run
 from weaklink.harness.history.formatting import describe_call, format_time
+from weaklink.harness.replay.guest_replay import open_recorded_run
+from weaklink.harness.replay.guest_stop import StoppedReplay, stop_recorded_run
 
 
 def stop_saved_run(

@@ -190,7 +190,7 @@ for system in ("raft", "zookeeper", "craq"):
         ("weaklink.harness.cli.main", {"click", "logging", "weaklink.harness.base.errors"}),
         ("weaklink.harness.pytest_plugin", {"click", "msgspec", "weaklink.harness.base.errors"}),
         (
-            "weaklink.harness.drivers.live.state_machines.node_main",
+            "weaklink.harness.drivers.live.state_machines.node_runtime",
             {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis.faults"},
         ),
     ],

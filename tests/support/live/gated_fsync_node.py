@@ -28,7 +28,7 @@ from weaklink.harness.drivers.live.links.connections import (
     connect_authenticated,
 )
 from weaklink.harness.drivers.live.processes import control_channel
-from weaklink.harness.drivers.live.state_machines.node_main import NodeRuntime
+from weaklink.harness.drivers.live.state_machines.node_runtime import NodeRuntime
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.state_machine import Message
 

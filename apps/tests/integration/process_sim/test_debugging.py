@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 from tests.test_docs import COMMANDS, save_examples
 from weaklink.apps.cli.replay import add_breakpoint
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.run.replay import prepare_replay
+from weaklink.harness.replay.saved_run import prepare_replay
 
 WEAKLINK = [sys.executable, "-c", "from weaklink.harness.cli.main import main; main()"]
 SHORT_RUN_OVERRIDES = ("driver=sim", "time_limit=2s", "recovery_time=0s", "rate=20", "nemesis=[]")

@@ -14,12 +14,11 @@ import weaklink
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build import build
-from weaklink.harness.check import run_summary
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.cli.summary import format_run_summary
 from weaklink.harness.results.replay_result import ReplayStatus, find_first_difference
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.run import driving, failure_replay, run_plan as run
+from weaklink.harness.run import driving, failure_replay, run_plan as run, summary as run_summary
 from weaklink.harness.run.options import RunOptions
 from weaklink.systems.raft.node import RaftNode
 

@@ -30,12 +30,12 @@ from weaklink.harness.drivers.vm.recording import (
     describe_host_cpu,
     load_recording,
 )
-from weaklink.harness.drivers.vm.replay.bundle import Bundle, is_bundle_file, is_portable_run_file
-from weaklink.harness.drivers.vm.replay.packing import load_run_result, unpack_run
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import write_index
+from weaklink.harness.replay.bundle import Bundle, is_bundle_file, is_portable_run_file
+from weaklink.harness.replay.packing import load_run_result, unpack_run
 from weaklink.harness.results.replay_result import find_first_difference
 from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,

@@ -23,14 +23,9 @@ from weaklink.harness.drivers.vm.recording import (
     compute_kernel_digest,
     load_recording,
 )
-from weaklink.harness.drivers.vm.replay.bundle import (
-    Bundle,
-    creating_bundle,
-    make_bundle_error,
-    write_bundle,
-)
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.replay.bundle import Bundle, creating_bundle, make_bundle_error, write_bundle
 from weaklink.harness.report.text.failure_report import replace_reproduce_command
 from weaklink.harness.results.file_ownership import (
     RUN_DIRECTORY_NAME,

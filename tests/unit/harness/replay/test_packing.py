@@ -30,15 +30,12 @@ from weaklink.harness.drivers.vm.recording import (
     load_recording,
     save_recording,
 )
-from weaklink.harness.drivers.vm.replay import bundle as bundle_module
-from weaklink.harness.drivers.vm.replay.bundle import Bundle
-from weaklink.harness.drivers.vm.replay.guest_replay import (
-    describe_changed_inputs,
-    open_recorded_run,
-)
-from weaklink.harness.drivers.vm.replay.packing import load_run_result, pack_run
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.replay import bundle as bundle_module
+from weaklink.harness.replay.bundle import Bundle
+from weaklink.harness.replay.guest_replay import describe_changed_inputs, open_recorded_run
+from weaklink.harness.replay.packing import load_run_result, pack_run
 from weaklink.harness.results.run_directory import create_run_directory, load_saved_plan
 from weaklink.harness.results.run_result import RunResult
 
@@ -51,12 +48,8 @@ Members = dict[str | zipfile.ZipInfo, bytes]
 def run_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Save a failed run that read `server`, and only saw `private.key`."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(
-        "weaklink.harness.drivers.vm.replay.guest_replay.write_index", lambda _: None
-    )
-    monkeypatch.setattr(
-        "weaklink.harness.drivers.vm.replay.packing.find_kernel", lambda: Path("linux")
-    )
+    monkeypatch.setattr("weaklink.harness.replay.guest_replay.write_index", lambda _: None)
+    monkeypatch.setattr("weaklink.harness.replay.packing.find_kernel", lambda: Path("linux"))
     for name in ("linux", "server", "private.key"):
         Path(name).write_text(f"contents of {name}")
     Path("store.yaml").write_text("{system: etcd, workload: register, driver: vm}")

@@ -21,13 +21,6 @@ from weaklink.harness.drivers.vm.inputs import FileInput, RecordedFiles
 from weaklink.harness.drivers.vm.machine import GuestExit, describe_guest_failure, run_guest
 from weaklink.harness.drivers.vm.protocol import GuestMessage, MalformedMessageError, MessageKind
 from weaklink.harness.drivers.vm.recording import compute_kernel_digest
-from weaklink.harness.drivers.vm.replay.guest_replay import (
-    MAX_CHANGED_FILES_SHOWN,
-    RecordedRun,
-    explain_difference,
-)
-from weaklink.harness.drivers.vm.replay.packing import load_run_result
-from weaklink.harness.drivers.vm.replay.stop_point import StopPoint, choose_stop_point
 from weaklink.harness.drivers.vm.session import messages
 from weaklink.harness.drivers.vm.session.console import SessionConsole
 from weaklink.harness.drivers.vm.session.files import SessionFiles
@@ -36,6 +29,13 @@ from weaklink.harness.history.formatting import format_time, join_truncated
 from weaklink.harness.history.history import Call, History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.replay.guest_replay import (
+    MAX_CHANGED_FILES_SHOWN,
+    RecordedRun,
+    explain_difference,
+)
+from weaklink.harness.replay.packing import load_run_result
+from weaklink.harness.replay.stop_point import StopPoint, choose_stop_point
 from weaklink.harness.results.replay_result import HistoryDifference, find_first_difference
 from weaklink.harness.results.run_directory import load_history
 from weaklink.harness.run.options import StatusCallback
