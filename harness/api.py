@@ -22,6 +22,8 @@ from weaklink.harness.executors.subprocess_run import run_in_subprocess, run_in_
 from weaklink.harness.interactive.cluster import Cluster
 from weaklink.harness.interactive.system_loader import load_system
 from weaklink.harness.plan.kind import load_class
+from weaklink.harness.plan.lookup import find_plan_file
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import build_tree
@@ -89,12 +91,12 @@ def run_matrix(
     """
     if jobs is not None and jobs < 1:
         raise UserError(f"jobs: expected at least 1, got {jobs}")
-    flags = plan_loader.PlanOverrides(
+    flags = PlanOverrides(
         set_options=overrides,
         results_dir=Path(results_dir),
         matrix=tuple(_format_dimension(key, values) for key, values in (matrix or {}).items()),
     )
-    source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
+    source = plan if isinstance(plan, Mapping) else find_plan_file(plan)
     cells = plan_loader.load_cells(source, flags, load_built_plan)
     for built in cells:
         prepare_dependencies(built.plan, built.list_systems())
@@ -155,7 +157,7 @@ def start(
         InfrastructureError: If the nodes cannot be started.
     """
     __tracebackhide__ = True
-    source = plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan)
+    source = plan if isinstance(plan, Mapping) else find_plan_file(plan)
     loaded_plan, system = load_system(PlanDraft(source, overrides))
     prepare_packages(loaded_plan, [system])
     cluster_class = load_class(loaded_plan.kind.cluster, Cluster)
@@ -166,12 +168,10 @@ def load_and_run_plan(
     plan: str | Path | Mapping[str, Any], overrides: tuple[str, ...], results_dir: Path
 ) -> tuple[RunResult, Plan]:
     """Load and run a plan, and return the result and the plan with the overrides applied."""
-    built = load_built_plan(
-        plan if isinstance(plan, Mapping) else plan_loader.find_plan_file(plan), overrides
-    )
+    built = load_built_plan(plan if isinstance(plan, Mapping) else find_plan_file(plan), overrides)
     prepare_dependencies(built.plan, built.list_systems())
     loaded_plan = built.plan
-    flags = plan_loader.PlanOverrides(set_options=overrides, results_dir=results_dir)
+    flags = PlanOverrides(set_options=overrides, results_dir=results_dir)
     command = (
         format_repro_command(loaded_plan, flags) if loaded_plan.path else format_current_command()
     )

@@ -23,10 +23,11 @@ from msgspec.structs import replace
 from weaklink.checker.interface import CheckResult
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.transactions.explanation import ORDER_SUFFIXES
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.check.history_check import HistoryCheck
 from weaklink.harness.cli.commands.check import parse_check_options
 from weaklink.harness.history.history import History
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.anomaly_files import ELEMENTS_PLOT, STATES_PLOT, write_anomaly_plots
 from weaklink.harness.report.fault_bands import list_background_bands

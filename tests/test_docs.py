@@ -26,6 +26,7 @@ from weaklink.harness.build.maelstrom_plan import MaelstromFlags, plan_from_flag
 from weaklink.harness.build.plan_builder import find_plan_errors
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
+from weaklink.harness.plan.overrides import PlanOverrides
 
 ROOT = Path(__file__).parents[1]
 PAGES = [page for tree in TREES for page in (*tree.glob("*.md"), *tree.glob("docs/**/*.md"))]
@@ -195,7 +196,7 @@ def validate_cli_args(argv: list[str]) -> None:
         flags = {key: params.get(key) for key in ("driver", "hosts", "seed", "time_limit")}
         plans = [plan for argument in params["plans"] for plan in glob(argument) or [argument]]
         assert plan_loader.load_plans(
-            plans, plan_loader.PlanOverrides(**flags, set_options=tuple(params["set_"] or ()))
+            plans, PlanOverrides(**flags, set_options=tuple(params["set_"] or ()))
         )
     elif command.name == "check" and params["model"] and ":" not in params["model"]:
         limits = params["timeout"], params["memory_limit"]

@@ -206,8 +206,8 @@ def sweep(
     from weaklink.apps.sweep.options import SweepOptions
     from weaklink.apps.sweep.selection import CaseSelection
     from weaklink.harness.base.durations import parse_duration_option
-    from weaklink.harness.build.plan_loader import PlanOverrides
     from weaklink.harness.executors.execution import ExecutorConfig
+    from weaklink.harness.plan.overrides import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(
@@ -336,9 +336,9 @@ def replay(debug: str, **options: Any) -> int:
         raise click.UsageError("--debug takes neither --node nor a command")
 
     from weaklink.apps.cli.replay import add_breakpoint
-    from weaklink.harness.build.plan_loader import find_run_directory
     from weaklink.harness.cli.commands.run import run_again
     from weaklink.harness.replay.saved_run import prepare_replay
+    from weaklink.harness.results.lookup import find_run_directory
 
     results_dir = options["results_dir"]
     run_dir = find_run_directory(options["run"], results_dir or Path("results"))

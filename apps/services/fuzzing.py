@@ -19,13 +19,13 @@ from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.executors.execution import ExecutorConfig
-from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import first_clause
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.fuzz_support import FuzzSupport
 from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory

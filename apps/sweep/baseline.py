@@ -30,9 +30,9 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build import build
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import EVIDENCE_CHECK, RunResult
 from weaklink.harness.search.campaign import CampaignOptions

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.sweep.result import SweepResult
 from weaklink.apps.sweep.runs import PlannedSweepRun
-from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.campaign import Campaign, CampaignOptions, RunTask
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment

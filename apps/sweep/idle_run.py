@@ -11,11 +11,11 @@ from weaklink.apps.sweep.gaps import ObservedActivity
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.executors.execution import ExecutorConfig
-from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.run.timeout import run_timeout
 
 # An idle run is longer than the recording, so it has at least as many heartbeats despite jitter.
 DURATION_FACTOR = 1.25

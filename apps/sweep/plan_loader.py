@@ -10,7 +10,8 @@ from weaklink.apps.compose.container_spec import EntryChoice
 from weaklink.apps.sweep.command_workload import remove_dependent_properties, replace_workload
 from weaklink.harness.base.errors import PlanWarning, UserError
 from weaklink.harness.build.plan_builder import PlanBuilder
-from weaklink.harness.build.plan_loader import PlanOverrides, find_plan_files
+from weaklink.harness.plan.lookup import find_plan_files
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import PlanDraft, expand_matrix
 from weaklink.harness.plan.schema import Plan
 

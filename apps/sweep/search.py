@@ -35,14 +35,13 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
-from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.build import plan_loader
-from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.base.safe_paths import ensure_inside, relative_to_cwd
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.drivers.live.platforms.capability_probe import can_isolate_networks
 from weaklink.harness.executors.process_pool import preload_modules
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
@@ -133,7 +132,7 @@ class _SweepSource(CaseSource[SweepResult]):
         admission: RunAdmission | None,
     ) -> None:
         assert plan.path is not None
-        source = str(plan_loader.relative_to_cwd(plan.path))
+        source = str(relative_to_cwd(plan.path))
         accepted = load_accepted_findings(get_accepted_path(plan.path))
         observe = plan.get_section(SweepSection).observe
         ignored = (*observe.ignore, *accepted.ignore, *sweep.ignore)

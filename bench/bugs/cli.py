@@ -20,10 +20,11 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.build import plan_loader, seeded_bugs
 from weaklink.harness.build.plan_builder import is_runnable
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
+from weaklink.harness.plan.lookup import BUNDLED_PLANS_DIR, find_bundled_plan, find_plans_for_system
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import executable_name
 from weaklink.harness.search.random_plans import select_base_plans
@@ -219,8 +220,8 @@ class VariantJob(Struct, frozen=True):
 
 def list_plan_names(system: str) -> tuple[str, ...]:
     """Return the names of a system's bundled plans, including those of recipes."""
-    paths = plan_loader.find_plans_for_system(system, [plan_loader.BUNDLED_PLANS_DIR])
-    names = (path.relative_to(plan_loader.BUNDLED_PLANS_DIR).with_suffix("") for path in paths)
+    paths = find_plans_for_system(system, [BUNDLED_PLANS_DIR])
+    names = (path.relative_to(BUNDLED_PLANS_DIR).with_suffix("") for path in paths)
     # Variants name their plans without the first directory: "raft-kv", "recipes/counter".
     # They stay in the order of `weaklink fuzz`, so that a seed generates the same plan.
     return tuple("/".join(name.parts[1:]) for name in names)
@@ -350,9 +351,7 @@ def _to_fuzz_job(
 
 
 def load_sim_plan(name: str) -> Plan:
-    return plan_loader.load_plans(
-        [str(plan_loader.find_bundled_plan(name))], PlanOverrides(driver="sim")
-    )[0]
+    return plan_loader.load_plans([str(find_bundled_plan(name))], PlanOverrides(driver="sim"))[0]
 
 
 def _run_jobs(

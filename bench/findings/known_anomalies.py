@@ -34,8 +34,8 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import list_bundled_roots, list_plans_in
 from weaklink.harness.drivers.live.platforms.local.hosts import RUN_TOKEN_VARIABLE
+from weaklink.harness.plan.lookup import list_bundled_roots, list_plans_in
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")

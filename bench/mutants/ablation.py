@@ -24,8 +24,8 @@ from bench.mutants.comparison import SeededBugRef
 from bench.mutants.sample import FAULT_FREE_PLANS, ROOT
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_plans_for_system
 from weaklink.harness.interfaces.workload import CORRECT
+from weaklink.harness.plan.lookup import find_plans_for_system
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -11,7 +11,6 @@ import sys
 import time
 from importlib import import_module
 from importlib.machinery import SourceFileLoader
-from importlib.util import find_spec
 from pathlib import Path
 from traceback import walk_tb
 from types import CodeType, ModuleType
@@ -75,30 +74,29 @@ def _is_raised_in_system(error: Exception) -> bool:
     return any(module.startswith("weaklink.systems.") for module in modules)
 
 
-def _import_runner_module(package: str, name: str) -> ModuleType:
-    """Import a module of the runner. Up to commit 0dc94681, the runner had no subpackages."""
-    old_name = f"weaklink.harness.runner.{name}"
-    if find_spec(old_name):
-        return import_module(old_name)
-    return import_module(f"weaklink.harness.runner.{package}.{name}")
+def _import_harness_module(name: str, *, earlier_name: str) -> ModuleType:
+    """Import a module of the harness, which had `earlier_name` in the runner at commit dc507644."""
+    if Path("harness/run/run_plan.py").exists():  # The working directory is the checkout.
+        return import_module(f"weaklink.harness.runner.{earlier_name}")
+    return import_module(f"weaklink.harness.{name}")
 
 
 def _search(request: TrialRequest) -> Detection | None:
     from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-    from weaklink.harness.run.options import RunOptions
-    from weaklink.harness.run.run_plan import run_plan
     from weaklink.harness.search.random_plans import generate_plan, select_base_plans
 
-    load_plan = _import_runner_module("building", "build").load_plan
-    plan_loader = _import_runner_module("plans", "plan_loader")
+    load_plan = _import_harness_module("build.build", earlier_name="building.build").load_plan
+    lookup = _import_harness_module("plan.lookup", earlier_name="plans.plan_loader")
+    run_plan = _import_harness_module("run.run_plan", earlier_name="run").run_plan
+    options = _import_harness_module("run.options", earlier_name="run_options")
 
     seeds = range(request.seed, request.seed + request.max_runs)
     if request.fault_free_plan:
-        base = load_plan(plan_loader.find_bundled_plan(request.fault_free_plan))
+        base = load_plan(lookup.find_bundled_plan(request.fault_free_plan))
         plans = iter([replace(base, nemesis=())])
         passing = {EXIT_OK}
     else:
-        paths = plan_loader.find_plans_for_system(request.system, [Path("plans")])
+        paths = lookup.find_plans_for_system(request.system, [Path("plans")])
         bases = select_base_plans([load_plan(path) for path in paths])
         plans = (generate_plan(bases, seed) for seed in seeds)
         passing = {EXIT_OK, EXIT_UNKNOWN} if request.allows_unknown else {EXIT_OK}
@@ -106,7 +104,7 @@ def _search(request: TrialRequest) -> Detection | None:
     for runs, plan in enumerate(plans, 1):
         system = replace(plan.system, options={**plan.system.options, **bug})
         try:
-            result = run_plan(replace(plan, system=system), RunOptions(findings_only=True))
+            result = run_plan(replace(plan, system=system), options.RunOptions(findings_only=True))
         except Exception as error:  # `fuzz` reports such a run as an error.
             if not _is_raised_in_system(error):
                 raise

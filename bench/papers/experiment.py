@@ -24,7 +24,6 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build import build
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import Call, History, load_jsonl
@@ -34,6 +33,7 @@ from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.interfaces.system import StateMachineSystem
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.matrix_record import PLOT_FILE, CellLabels
 from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected

@@ -20,14 +20,17 @@ WORKER = """
 import sys, time
 from pathlib import Path
 from msgspec.structs import replace
-from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.run.run_plan import run_plan
-from weaklink.harness.run.options import Retention, RunOptions
 
 try:
     from weaklink.harness.build.build import load_plan
-except ModuleNotFoundError:  # Up to commit 0dc94681, the runner had no subpackages.
-    from weaklink.harness.runner.build import load_plan
+    from weaklink.harness.interfaces.driver_kind import DriverMode
+    from weaklink.harness.run.options import Retention, RunOptions
+    from weaklink.harness.run.run_plan import run_plan
+except ModuleNotFoundError:  # The layout of commit dc507644.
+    from weaklink.harness.interfaces.driver_kind import DriverMode
+    from weaklink.harness.build.build import load_plan
+    from weaklink.harness.run.run_plan import run_plan
+    from weaklink.harness.run.options import Retention, RunOptions
 
 options = RunOptions(
     results_dir=Path("results"), retention=Retention.FAILURES_AND_UNKNOWNS, replay_failure=True

@@ -32,8 +32,8 @@ from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
-from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans import generate_plan
+from weaklink.harness.search.shrink import saved_run
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.systems import SEEDED_BUG_MODULES
 
@@ -101,12 +101,12 @@ def measure_shrinking(
     original = run_plan(plan, RunOptions(results_dir=results, retention=Retention.FAILURES))
     assert original.directory is not None
     start = time.process_time()
-    shrunk = shrink.shrink_saved_run(
-        original.directory, budget, results, max_slowdown=shrink.MAX_SLOWDOWN
+    shrunk = saved_run.shrink_saved_run(
+        original.directory, budget, results, max_slowdown=saved_run.MAX_SLOWDOWN
     )
     cpu_s = time.process_time() - start
     before = after = count_faults_and_ops(plan, original.directory)
-    if isinstance(shrunk, shrink.ShrinkResult) and shrunk.reproductions:
+    if isinstance(shrunk, saved_run.ShrinkResult) and shrunk.reproductions:
         plan = shrunk.plan
         after = count_faults_and_ops(shrunk.plan, shrunk.outcome.directory)
     control_plan = replace(
@@ -131,7 +131,7 @@ def main() -> int:
     parser.add_argument("--results-dir", dest="results", type=Path, default=Path("results"))
     args = parser.parse_args()
     # Confirm in this process, so that its CPU time includes the final run.
-    shrink.imap_unordered = lambda fn, plans, *_: [(0, plan, fn(plan)) for plan in plans]
+    saved_run.imap_unordered = lambda fn, plans, *_: [(0, plan, fn(plan)) for plan in plans]
     print(ROW_FORMAT.format("", "before", "", "after", "", "", "without").rstrip())
     print(
         ROW_FORMAT.format("bug", "faults", "ops", "faults", "ops", "seconds", "the bug"), flush=True

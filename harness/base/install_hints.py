@@ -88,3 +88,8 @@ def _format_interpreter_path() -> str:
     if Path.cwd() in python.parent.parents:
         return str(python.relative_to(Path.cwd()))
     return str(python)
+
+
+def require_ssh_libraries() -> None:
+    """Raise InfrastructureError if the extra `ssh` is not installed."""
+    require_libraries("an SSH host", {"paramiko": "paramiko"}, extra="ssh")

@@ -45,3 +45,10 @@ def _is_special_file(path: str) -> bool:
 def sanitize_file_name(text: str) -> str:
     """Reduce text to at most 60 letters, digits, dots, dashes and underscores (possibly none)."""
     return re.sub(r"[^A-Za-z0-9._-]+", "_", text).strip("._-")[:60]
+
+
+def relative_to_cwd(path: Path) -> Path:
+    """Resolve a path, and make it relative if it is under the working directory."""
+    real = path.resolve()
+    cwd = Path.cwd()
+    return real.relative_to(cwd) if real.is_relative_to(cwd) else real

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from weaklink.harness.base.install_hints import require_libraries
+from weaklink.harness.base.install_hints import require_ssh_libraries
 from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.system import System
@@ -53,8 +53,3 @@ def require_plan_libraries(plan: Plan, system: System) -> None:
         section.require_libraries(plan, system)
     if not isinstance(plan.hosts, str) and not plan.driver.is_simulated:
         require_ssh_libraries()
-
-
-def require_ssh_libraries() -> None:
-    """Raise InfrastructureError if the extra `ssh` is not installed."""
-    require_libraries("an SSH host", {"paramiko": "paramiko"}, extra="ssh")

@@ -435,7 +435,7 @@ def _resolve_history_path(file: str) -> Path:
         )
     if path.exists():
         return path
-    from weaklink.harness.build.plan_loader import find_run_directory
+    from weaklink.harness.results.lookup import find_run_directory
 
     try:
         return find_run_directory(file)

@@ -1,4 +1,4 @@
-"""Run the checkers again on the history in a run directory, and render its report again."""
+"""Run the checkers again on the history in a run directory."""
 
 from __future__ import annotations
 
@@ -15,16 +15,14 @@ from weaklink.checker.base.limited_check import describe_omission, load_within_l
 from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap
-from weaklink.harness import report
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
+from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.build.assembler import create_assembler
-from weaklink.harness.build.describe.plan_info import describe_system, guess_driver_kind
+from weaklink.harness.build.describe.plan_info import guess_driver_kind
 from weaklink.harness.build.plan_builder import PlanBuilder, raise_plan_errors
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.seeded_bugs import without_bug
@@ -33,25 +31,11 @@ from weaklink.harness.check.check_suite import LIMIT_HINTS, CheckSuite, note_omi
 from weaklink.harness.check.run_checks import checkers_for_partial_run
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import is_import_path
-from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.recording.recording import RECORDING_FILE
-from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.text.evidence import collect_evidence
-from weaklink.harness.results.file_ownership import check_report_files
-from weaklink.harness.results.replay_result import ReplayResult
-from weaklink.harness.results.repro_command import format_replay_command
-from weaklink.harness.results.run_directory import (
-    PLAN_FILE,
-    StoredRun,
-    load_run,
-    load_saved_plan,
-    require_readable_format,
-)
+from weaklink.harness.results.run_directory import PLAN_FILE, StoredRun, load_run
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import (
     EVIDENCE_CHECK,
@@ -59,7 +43,6 @@ from weaklink.harness.results.run_result import (
     compare_all_with_expected,
 )
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.harness.run.recording_hint import find_recording_hint, is_safe_to_simulate
 from weaklink.systems import get_system_traits
 
 # The checks that apply to a finished run only if it has their verdicts.
@@ -239,106 +222,6 @@ def _restore_result(saved: Mapping[str, Any]) -> CheckResult:
     return CheckResult(
         saved["verdict"], saved.get("message"), data, summary=summary, findings=findings, gaps=gaps
     )
-
-
-def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
-    """Check a saved run again, write its report and plots, and return notes for the user.
-
-    If `can_add_recording`, the run is also simulated again to record its messages. The time `at`
-    selects the part to record, in place of any earlier recording.
-
-    Raises:
-        UserError: If the run cannot be read, the report cannot be written safely, or `at` does not
-            apply to the run.
-    """
-    require_readable_format(run_dir)
-    _ensure_report_writable(run_dir)
-    rechecked = recheck_run(run_dir)
-    saved_results = rechecked.run.results
-    plan = rechecked.run.plan
-    error, saved_notes = saved_error_and_notes(rechecked.run)
-    if at is not None:
-        _check_recording_time(rechecked, at)
-    recording_notes = []
-    if at is not None or can_add_recording(run_dir):
-        from weaklink.harness.run.sim_recording import record_saved_run
-
-        recording_notes = record_saved_run(
-            run_dir, rechecked.run, rechecked.results, rechecked.outcomes, at
-        )
-    reported = ReportedRun(
-        run_dir,
-        plan,
-        rechecked.run.history,
-        rechecked.results,
-        system=describe_system(plan, rechecked.driver),
-        outcomes=rechecked.outcomes,
-        duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
-        warning="; ".join(rechecked.notes),
-        notes=[*saved_notes, *recording_notes],
-        error=error,
-        replay=convert(saved_results.get("replay"), ReplayResult | None),
-        packages=convert(saved_results.get("packages", ()), tuple[InstalledPackage, ...]),
-        changed_settings=convert(
-            saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
-        ),
-        performance=rechecked.performance,
-        cell=convert(saved_results.get("cell", {}), dict[str, str]),
-        accepted_reason=str(saved_results.get("accepted_reason", "")),
-        # The saved command is untrusted input, so build a new one.
-        command=format_replay_command(run_dir),
-        recording_hint=find_recording_hint(
-            run_dir, plan, rechecked.driver, has_replay_failed=bool(recording_notes)
-        ),
-    )
-    notes = [*recording_notes, *report.write_report(reported)]
-    return list(dict.fromkeys((*rechecked.notes, *map(str, notes))))
-
-
-def can_add_recording(run_dir: Path) -> bool:
-    """Return whether a run lacks a recording that can be made without running the user's code."""
-    if (run_dir / RECORDING_FILE).exists():
-        return False
-    try:
-        return is_safe_to_simulate(load_saved_plan(run_dir))
-    except UserError:  # An existing page can still be opened.
-        return False
-
-
-def _check_recording_time(rechecked: RecheckedRun, at: Nanos) -> None:
-    """Raise UserError unless a run can be recorded around the time `at`."""
-    if not is_safe_to_simulate(rechecked.run.plan):
-        raise UserError("--at needs a simulated run of a bundled system, without your own code")
-    if any(result.verdict == Verdict.INVALID for result in rechecked.results.values()):
-        raise UserError("--at would replace the recording that explains this run's violation")
-    end = rechecked.run.history.end_time
-    if at > end:
-        raise UserError(f"--at: the run ended at {format_duration(end)}")
-
-
-def _ensure_report_writable(run_dir: Path) -> None:
-    """Check that the report can be written safely.
-
-    Raises:
-        UserError: If it is not writable, would be written outside the directory, or would replace a
-            user's file.
-    """
-    report_files = [
-        path
-        for path in run_dir.iterdir()
-        if path.suffix in OUTPUT_SUFFIXES or path.name == ANOMALIES_DIR
-    ]
-    ensure_inside(run_dir, *report_files)
-    check_report_files(run_dir)
-    page = run_dir / "report.html"
-    is_new = not page.exists()
-    try:
-        page.open("a").close()
-        if is_new:
-            page.unlink()
-    except OSError as error:
-        reason = error.strerror or str(error)
-        raise UserError(f"{run_dir}: the report cannot be written: {reason}") from error
 
 
 def _early_end_notes(run: StoredRun) -> tuple[str, ...]:

@@ -15,6 +15,7 @@ from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.check_suite import CheckSuite
+from weaklink.harness.check.finished_run import FinishedRun, has_forbidden_patterns
 from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.results.error_findings import (
@@ -23,7 +24,6 @@ from weaklink.harness.results.error_findings import (
     violation_to_finding,
 )
 from weaklink.harness.results.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK
-from weaklink.harness.run.driving import FinishedRun, has_forbidden_patterns
 
 
 def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:

@@ -18,10 +18,10 @@ from weaklink.harness.analysis.phases import split_into_phases
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.driver_options import limits_bandwidth
+from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.report.extensions import get_report_extension
-from weaklink.harness.run.driving import FinishedRun
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 SATURATED_CPU_SHARE = 0.85

@@ -16,7 +16,7 @@ def complete_plan(
     """Return the names of the plans that start with `prefix`, or else let the shell list files."""
     from click.shell_completion import CompletionItem
 
-    from weaklink.harness.build.plan_loader import list_named_plans, list_plans_in
+    from weaklink.harness.plan.lookup import list_named_plans, list_plans_in
 
     names = {path.stem for path in list_named_plans() if path.stem.startswith(prefix)}
     if not names:

@@ -10,13 +10,14 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.executors.subprocess_run import run_timeout
+from weaklink.harness.interfaces.driver import StatusCallback
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import format_repro_command
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.run.options import Retention, RunOptions, StatusCallback
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.timeout import run_timeout
 
 
 def list_runs(built: Sequence[BuiltPlan]) -> list[Plan | BuiltPlan]:

@@ -35,8 +35,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.build import plan_loader
+from weaklink.harness.base.safe_paths import ensure_inside, relative_to_cwd
 from weaklink.harness.build.system_config import effective_traits
 from weaklink.harness.drivers.live.platforms.ssh import code_archive
 from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory, unpack_archive
@@ -324,7 +323,7 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
             remote_dir.parent, datetime.fromisoformat(outcome.started)
         )
         files = _rename_directory(files, remote_dir.name, local_dir.name)
-        moved = replace(outcome, directory=plan_loader.relative_to_cwd(local_dir))
+        moved = replace(outcome, directory=relative_to_cwd(local_dir))
         write_files(files)
         stamp_run(local_dir)  # A worker does not know the session ID.
         return moved if result is outcome else replace(result, outcome=moved)

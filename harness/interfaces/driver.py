@@ -10,7 +10,7 @@ from typing import Annotated, Any, Protocol, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import CheckResult
+from weaklink.checker.interface import CheckResult, ViolationAlarm
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -411,3 +411,14 @@ def select_options(cls: type[OptionsT], options: Mapping[str, Any]) -> OptionsT:
         return convert_options(cls, declared)
     except OptionErrors as errors:
         raise errors.with_path_prefix("driver_options") from None
+
+
+StatusCallback = Callable[[DriverStatus, Sequence[Op]], None]
+
+
+class DrivenRun(Struct, frozen=True):
+    """The redacted events and result of a run. `alarm` is set if the online checker stopped it."""
+
+    ops: list[Op]
+    result: DriverResult
+    alarm: ViolationAlarm | None

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.results.campaign_stats import get_session_id

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.base.log import log_warning
-from weaklink.harness.build.plan_loader import find_run_directory
 from weaklink.harness.drivers.vm.guest_output import GuestOutput
 from weaklink.harness.drivers.vm.guest_run import read_variables
 from weaklink.harness.drivers.vm.inputs import RecordedFiles
@@ -32,10 +31,12 @@ from weaklink.harness.drivers.vm.recording import (
 )
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import encode_jsonl_line
+from weaklink.harness.interfaces.driver import StatusCallback
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import write_index
 from weaklink.harness.replay.bundle import Bundle, is_bundle_file, is_portable_run_file
 from weaklink.harness.replay.packing import load_run_result, unpack_run
+from weaklink.harness.results.lookup import find_run_directory
 from weaklink.harness.results.replay_result import find_first_difference
 from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
@@ -47,7 +48,6 @@ from weaklink.harness.results.run_directory import (
     safe_read_bytes,
 )
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.run.options import StatusCallback
 
 MAX_CHANGED_FILES_SHOWN = 3
 

@@ -29,6 +29,7 @@ from weaklink.harness.history.formatting import format_time, join_truncated
 from weaklink.harness.history.history import Call, History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import values_equal
+from weaklink.harness.interfaces.driver import StatusCallback
 from weaklink.harness.replay.guest_replay import (
     MAX_CHANGED_FILES_SHOWN,
     RecordedRun,
@@ -38,7 +39,6 @@ from weaklink.harness.replay.packing import load_run_result
 from weaklink.harness.replay.stop_point import StopPoint, choose_stop_point
 from weaklink.harness.results.replay_result import HistoryDifference, find_first_difference
 from weaklink.harness.results.run_directory import load_history
-from weaklink.harness.run.options import StatusCallback
 
 SESSION_MAIN = "weaklink.harness.drivers.vm.session.session_main"
 # The controller sends an event well within this time.

@@ -9,12 +9,12 @@ from msgspec import Struct
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
-from weaklink.harness.build import plan_loader
 from weaklink.harness.build.build import load_built_plan
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.migration import FORMAT_VERSION
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.lookup import find_results_directory
 from weaklink.harness.results.replay_result import find_first_difference
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import (
@@ -50,7 +50,7 @@ def prepare_replay(run_dir: Path, results_dir: Path | None, *, record: bool = Fa
     require_readable_format(run_dir)
     plan = load_built_plan(run_dir / "plan.yaml", ["test_count=1"], warns=False).plan
     overrides = PlanOverrides(
-        results_dir=results_dir or plan_loader.find_results_directory(run_dir), record=record
+        results_dir=results_dir or find_results_directory(run_dir), record=record
     )
     command = format_replay_command(run_dir, plan)
     if results_dir is not None:

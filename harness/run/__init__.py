@@ -1,10 +1,13 @@
 """Execute one run of a plan. Start with `run_plan`.
 
 - `driving` executes the workload and the faults, while `log_monitor` reads the nodes' logs.
-  `guest_main` does the same inside a guest of the driver `vm`.
-- `saving` keeps or discards the run's directory, and writes its report.
+- `summary` turns the verdicts into the run's result.
+- `saving` keeps or discards the run's directory, and writes its report. `saved_report` writes
+  that report again.
 - `failure_replay` repeats a failed simulated run at once.
 - `smoke` performs each operation once, without faults.
+- `node_main` and `guest_main` are the entry points of a live node and of a guest. They build the
+  system again in a process that a driver has started.
 
 A simulated run with a violation is repeated in a simulator that tracks each message, to save the
 recording that its page draws (`sim_recording`). A run without a violation is recorded only on

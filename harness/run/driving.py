@@ -11,35 +11,32 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT
-from weaklink.checker.interface import OnlineChecker, ViolationAlarm
+from weaklink.checker.interface import OnlineChecker
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
-from weaklink.harness.base.durations import SECOND, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.log import redacting
 from weaklink.harness.build import build
-from weaklink.harness.build.driver_options import get_max_events
 from weaklink.harness.build.plan_builder import BuiltPlan
+from weaklink.harness.check.finished_run import FinishedRun, has_forbidden_patterns
 from weaklink.harness.clients.padding import strip_padding
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.driver import DriverConfigHook, DriverResult, DriverStatus
+from weaklink.harness.interfaces.driver import (
+    DrivenRun,
+    DriverConfigHook,
+    DriverResult,
+    DriverStatus,
+    StatusCallback,
+)
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import HISTORY_FILE, RunDirectory
-from weaklink.harness.run.driven_run import DrivenRun
 from weaklink.harness.run.log_monitor import LogMonitor, find_forbidden_lines
-from weaklink.harness.run.options import StatusCallback
-
-# The CPU time limit of each check in a run with `max_events`.
-_CHECK_BASE_TIME = 3 * SECOND
-_CHECK_TIME_PER_EVENT = 50 * US
 
 
 class RunStart(Struct, frozen=True):
@@ -96,42 +93,6 @@ class OpRecorder:
             self.ops[:] = ops
             if self._run_dir:
                 self._run_dir.rewrite_history(ops)
-
-
-class FinishedRun(Struct, frozen=True):
-    """A test that the driver has finished. `alarm` is set if the online checker stopped it."""
-
-    plan: Plan
-    test: build.RunnableTest
-    history: History
-    driver_result: DriverResult
-    alarm: ViolationAlarm | None
-    secrets: SecretRedactor
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether the run reached its planned end."""
-        result = self.driver_result
-        return not (
-            self.alarm or result.violation or result.infrastructure_errors or result.stop_reason
-        )
-
-    @property
-    def check_time_limit(self) -> Nanos:
-        """The CPU time limit of each check. It is lower if the plan bounds the run's work."""
-        if max_events := get_max_events(self.plan, self.test.driver_config.system):
-            return min(DEFAULT_TIME_LIMIT, _CHECK_BASE_TIME + max_events * _CHECK_TIME_PER_EVENT)
-        return DEFAULT_TIME_LIMIT
-
-    @property
-    def lacks_node_states(self) -> bool:
-        """Whether the run finished normally, but no node reported its final state.
-
-        This is always false for external programs and databases, and if a node crashed.
-        """
-        if not self.is_complete or isinstance(self.test.driver_config.system, ExternalSystem):
-            return False
-        return not self.driver_result.node_states and not self.driver_result.node_failures
 
 
 def build_test(runnable: Plan | BuiltPlan, hook: DriverConfigHook | None) -> build.RunnableTest:
@@ -276,10 +237,6 @@ def _drive_test(
                     events += find_forbidden_lines(path, node, rules)
             for op in events:
                 interpreter.on_observation(op, 0)
-
-
-def has_forbidden_patterns(test: build.RunnableTest) -> bool:
-    return any(rule.forbid for rule in test.log_rules.values())
 
 
 def save_history(run_dir: RunDirectory, test: build.RunnableTest, history: History) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from weaklink.harness.base.errors import describe_exception
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.build.driver_providers import DRIVER_PROVIDERS
+from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_checks import start_checks
-from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus, find_first_difference
@@ -15,7 +15,8 @@ from weaklink.harness.results.run_result import (
     compare_all_with_expected,
     failure_signatures,
 )
-from weaklink.harness.run.driving import FinishedRun, RunStart, build_test, run_and_record
+from weaklink.harness.run.driving import RunStart, build_test, run_and_record
+from weaklink.harness.run.timeout import run_timeout
 
 # A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
 _REPLAY_DEADLINE_FRACTION = 0.75

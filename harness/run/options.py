@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
@@ -12,11 +12,8 @@ from msgspec import Struct
 from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.driver import DriverConfigHook, DriverStatus
+from weaklink.harness.interfaces.driver import DriverConfigHook, StatusCallback
 from weaklink.harness.results.run_result import RunResult
-
-StatusCallback = Callable[[DriverStatus, Sequence[Op]], None]
 
 
 class Retention(StrEnum):

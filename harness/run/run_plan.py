@@ -16,17 +16,12 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.check.accepted_failures import put_new_finding_first
+from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.check.stored_files import find_file_kinds
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.run.driving import (
-    FinishedRun,
-    RunStart,
-    build_test,
-    enable_capture,
-    run_and_record,
-)
+from weaklink.harness.run.driving import RunStart, build_test, enable_capture, run_and_record
 from weaklink.harness.run.failure_replay import replay_failure
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.saving import RunSaver

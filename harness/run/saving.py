@@ -18,6 +18,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check.accepted_failures import list_violation_signatures
+from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import choose_watched_focus
@@ -32,7 +33,7 @@ from weaklink.harness.results.run_directory import (
     save_provisional_results,
 )
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.run.driving import FinishedRun, save_history
+from weaklink.harness.run.driving import save_history
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.recording_hint import find_recording_hint
 

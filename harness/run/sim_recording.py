@@ -15,6 +15,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.build import build_plan
+from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
@@ -25,7 +26,7 @@ from weaklink.harness.recording.focus import RecordingFocus, choose_focus, choos
 from weaklink.harness.recording.recorded_steps import ValueFormatter
 from weaklink.harness.results.run_directory import HISTORY_FILE, StoredRun, safe_read_bytes
 from weaklink.harness.results.run_result import CheckOutcome, primary_failures
-from weaklink.harness.run.driving import FinishedRun, OpRecorder, build_test, run_and_record
+from weaklink.harness.run.driving import OpRecorder, build_test, run_and_record
 from weaklink.harness.run.recording_hint import is_safe_to_simulate
 
 

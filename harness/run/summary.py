@@ -19,6 +19,7 @@ from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.accepted_failures import format_signature, mark_accepted_checks
 from weaklink.harness.check.check_suite import note_omissions
+from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_performance import measure_run, warn_about_basis
 from weaklink.harness.check.trigger_hits import find_trigger_hits
 from weaklink.harness.history.history import History
@@ -47,7 +48,7 @@ from weaklink.harness.results.run_result import (
     get_main_remedy,
     primary_failures,
 )
-from weaklink.harness.run.driving import FinishedRun, RunStart
+from weaklink.harness.run.driving import RunStart
 from weaklink.harness.run.options import RunOptions
 from weaklink.nemesis.catalog import get_declared_name
 from weaklink.nemesis.recorded.intervals import find_fault_intervals

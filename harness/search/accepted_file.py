@@ -20,12 +20,9 @@ from weaklink.harness.base.options import (
     convert_options,
     dump_options,
 )
-from weaklink.harness.build.plan_loader import (
-    USER_PLANS_DIR,
-    list_bundled_roots,
-    may_declare_guarantees,
-    relative_to_cwd,
-)
+from weaklink.harness.base.safe_paths import relative_to_cwd
+from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.plan.lookup import USER_PLANS_DIR, list_bundled_roots
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.migration import FORMAT_LINE, read_plan_format, reject_newer_format
 from weaklink.harness.plan.schema import Plan

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from weaklink.harness.base.durations import parse_duration_option
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.chaos import chaos_search

@@ -11,10 +11,15 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.host_faults import explain_unavailable_fault
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import is_import_path
+from weaklink.harness.plan.lookup import (
+    find_plans_for_system,
+    omit_accepted_files,
+    plan_search_roots,
+)
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.search.guarantee_plans import BasePlans, find_guarantees, load_guarantee_plans
 from weaklink.harness.search.random_plans import select_base_plans
@@ -35,7 +40,7 @@ def load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> BasePlans
     """
     plans: list[Plan] = []
     notices: list[str] = []
-    for name in plan_loader.omit_accepted_files(names):
+    for name in omit_accepted_files(names):
         loaded = _load_target(name, overrides)
         plans += loaded.plans
         notices += loaded.notices
@@ -60,7 +65,7 @@ def _load_target(name: str, overrides: PlanOverrides) -> BasePlans:
     files = []
     # The plans of a built-in database demonstrate known behavior, and are no basis for a search.
     if is_import_path(name) or not may_declare:
-        files = plan_loader.find_plans_for_system(name, plan_loader.plan_search_roots())
+        files = find_plans_for_system(name, plan_search_roots())
     if may_declare:
         try:
             guarantees = find_guarantees(name, overrides)

@@ -23,16 +23,15 @@ from weaklink.harness.base.errors import InfrastructureError, UserError, Weaklin
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.check.accepted_failures import (
     list_all_signatures,
     list_new_signatures,
     list_violation_signatures,
 )
 from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import write_reports
 from weaklink.harness.results import campaign_stats, failure_db
@@ -50,6 +49,7 @@ from weaklink.harness.results.run_directory import (
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import TriageReport, load_triage
 from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.accepted_file import (
     AcceptanceScope,
     get_acceptance_scope,

@@ -8,7 +8,7 @@ from typing import Protocol, TypeAlias, TypeVar
 from msgspec import Struct
 
 from weaklink.checker.proof.gaps import Gap
-from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention

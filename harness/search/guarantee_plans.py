@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import PlanError, UserError, suggest_spelling
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.build.libraries import prepare_dependencies
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.interfaces.system import StateMachineSystem, System, short_name
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import DEFAULT_NODES, Plan
 

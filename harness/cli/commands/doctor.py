@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.build import plan_loader
 from weaklink.harness.build.libraries import prepare_kernel
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.machine.doctor.host_probes import LOCAL_HOST, HostReport, examine_host
+from weaklink.harness.plan.overrides import options_from_flags
 from weaklink.harness.plan.ssh_target import SshOptions
 
 
@@ -31,7 +31,7 @@ def report_host_capabilities(
     With `builds_kernel`, the kernel of the driver `vm` is built first, if there is none.
     """
     ssh_options = convert_options(
-        SshOptions, plan_loader.options_from_flags(set_options, "driver_options", struct=SshOptions)
+        SshOptions, options_from_flags(set_options, "driver_options", struct=SshOptions)
     )
     if builds_kernel:
         if hosts:

@@ -15,7 +15,9 @@ from weaklink.harness.build.describe.component_names import list_component_names
 from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.plan.lookup import list_plan_directories, list_plans_in, plan_search_roots
 from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import expand_matrix, read_plan
 from weaklink.harness.plan.schema import NO_WORKLOAD, Plan
 
@@ -38,13 +40,13 @@ def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
     """
     is_overview = not words and not is_verbose()
     lines = []
-    for root in plan_loader.plan_search_roots() if directory is None else [directory]:
-        plan_dirs = plan_loader.list_plan_directories(root)
-        if not words and not any(map(plan_loader.list_plans_in, plan_dirs)):
+    for root in plan_search_roots() if directory is None else [directory]:
+        plan_dirs = list_plan_directories(root)
+        if not words and not any(map(list_plans_in, plan_dirs)):
             lines += [f"plans in {root}/:", "  none"]
         for plan_dir in plan_dirs:
             if is_overview:
-                rows = _wrap_names([path.stem for path in plan_loader.list_plans_in(plan_dir)])
+                rows = _wrap_names([path.stem for path in list_plans_in(plan_dir)])
             else:
                 rows = _describe_plans(plan_dir, root, words)
             if rows:
@@ -80,7 +82,7 @@ def _describe_plans(directory: Path, root: Path, words: Sequence[str]) -> list[s
     from weaklink.harness.build.describe.plan_needs import list_unmet_needs  # Slow to import.
 
     rows = {}
-    for path in plan_loader.list_plans_in(directory):
+    for path in list_plans_in(directory):
         name = str(path.relative_to(root).with_suffix(""))
         try:
             plan = read_plan(path)
@@ -116,7 +118,7 @@ def _format_expectations(plan: Plan) -> str:
 
 
 def validate_plans(
-    names: Sequence[str], overrides: plan_loader.PlanOverrides, *, explain: bool = False
+    names: Sequence[str], overrides: PlanOverrides, *, explain: bool = False
 ) -> None:
     """Validate the plans, and print a confirmation for each.
 

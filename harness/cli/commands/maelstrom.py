@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import combine_exit_codes
-from weaklink.harness.build import plan_loader
 from weaklink.harness.build.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,
     plan_from_flags,
 )
 from weaklink.harness.cli.commands import run
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.publishing.reports import write_reports
 
 
@@ -22,7 +22,7 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
     try:
         for seed in range(flags.seed, flags.seed + flags.test_count):
             repro_command = format_maelstrom_command(replace(flags, seed=seed, test_count=1))
-            overrides = plan_loader.PlanOverrides(results_dir=flags.results_dir)
+            overrides = PlanOverrides(results_dir=flags.results_dir)
             outcomes.append(
                 run.run_and_print(
                     replace(plan, seed=seed), overrides, as_json=as_json, command=repro_command

@@ -12,12 +12,12 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.sizes import format_size
-from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.layout import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
 from weaklink.harness.replay.bundle import FILES_PREFIX, RUN_PREFIX, Bundle, is_bundle_file
 from weaklink.harness.replay.packing import pack_run
+from weaklink.harness.results.lookup import find_run_directory
 from weaklink.harness.results.repro_command import executable_name
 
 # The summary shows this many levels below the root, the home and the working directory.
@@ -31,7 +31,7 @@ def pack_or_describe(
     """Pack the run `name` unless that is a bundle already, and print what the bundle contains."""
     path = Path(name)
     if not is_bundle_file(path):
-        path = pack_run(plan_loader.find_run_directory(name, results_dir), output)
+        path = pack_run(find_run_directory(name, results_dir), output)
     elif output:
         raise UserError(f"{name} is a bundle already, so --output does not apply")
     bundle = Bundle(path)

@@ -10,14 +10,8 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.build import plan_loader
 from weaklink.harness.build.describe.plan_info import system_name
-from weaklink.harness.check.recheck import (
-    RecheckedRun,
-    can_add_recording,
-    recheck_run,
-    rewrite_report,
-)
+from weaklink.harness.check.recheck import RecheckedRun, recheck_run
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run
 from weaklink.harness.cli.layout import (
@@ -29,8 +23,14 @@ from weaklink.harness.cli.layout import (
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.publishing.reports import write_index
 from weaklink.harness.publishing.web_browser import start_browser
+from weaklink.harness.results.lookup import (
+    find_results_directory,
+    find_run_directory,
+    is_in_results_directory,
+)
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.run.saved_report import can_add_recording, rewrite_report
 
 
 def regenerate_report(
@@ -49,7 +49,7 @@ def regenerate_report(
     Raises:
         UserError: If there is no such run, or its report cannot be written.
     """
-    run_dir = plan_loader.find_run_directory(name, results_dir)
+    run_dir = find_run_directory(name, results_dir)
     _render_run(run_dir, at)
     _update_index(run_dir)
     echo(str(run_dir / "report.html"))
@@ -66,9 +66,9 @@ def open_report(name: str, results_dir: Path, at: Nanos | None = None) -> int:
     from weaklink.harness.publishing.matrices import find_matrix_page
     from weaklink.harness.report.text.failure_report import find_shrunk_run
 
-    run_dir = plan_loader.find_run_directory(name, results_dir)
+    run_dir = find_run_directory(name, results_dir)
     if at is None and name in ("latest", run_dir.resolve().parent.name):
-        if page := find_matrix_page(plan_loader.find_results_directory(run_dir), run_dir):
+        if page := find_matrix_page(find_results_directory(run_dir), run_dir):
             return _open_page(page)
     if shrunk_dir := find_shrunk_run(run_dir):
         echo("Opening the shrunk run. Its page links to the original.", err=True)
@@ -92,8 +92,8 @@ def _render_run(run_dir: Path, at: Nanos | None) -> None:
 
 
 def _update_index(run_dir: Path) -> None:
-    if plan_loader.is_in_results_directory(run_dir):
-        write_index(plan_loader.find_results_directory(run_dir))
+    if is_in_results_directory(run_dir):
+        write_index(find_results_directory(run_dir))
 
 
 def _has_complete_report(run_dir: Path) -> bool:
@@ -119,7 +119,7 @@ def check_saved_run(
     Raises:
         LimitExceeded: If the run is too large to read in that time.
     """
-    run_dir = plan_loader.find_run_directory(name)
+    run_dir = find_run_directory(name)
 
     def serialize(checked: RecheckedRun, evidence: RunEvidence) -> dict[str, Any]:
         plan = checked.run.plan

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.exit_codes import EXIT_OK, STATUS_LABELS, combine_exit_codes
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import show_activity, show_count_progress, show_run_progress
@@ -27,10 +26,12 @@ from weaklink.harness.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.publishing.reports import refresh_index, write_reports
 from weaklink.harness.replay.saved_run import ReplaySetup, compare_histories, prepare_replay
+from weaklink.harness.results.lookup import find_results_directory, find_run_directory
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import CheckOutcome, RunResult
@@ -224,7 +225,7 @@ def replay_saved_run(name: str, results_dir: Path | None, *, record: bool) -> in
         changed_inputs = describe_changed_inputs(recorded)
         if not changed_inputs:
             return _replay_guest(recorded, results_dir)
-    run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
+    run_dir = find_run_directory(name, results_dir or Path("results"))
     return run_again(prepare_replay(run_dir, results_dir, record=record), changed_inputs)
 
 
@@ -235,7 +236,7 @@ def _replay_guest(run: RecordedRun, results_dir: Path | None) -> int:
     with show_run_progress(plan, f"{plan.name} (replay of seed {plan.seed})") as display:
         replay = replay_recorded_run(
             run,
-            results_dir or plan_loader.find_results_directory(run.directory),
+            results_dir or find_results_directory(run.directory),
             format_replay_command(run.directory),
             display.update,
         )

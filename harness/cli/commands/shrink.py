@@ -7,10 +7,10 @@ from pathlib import Path
 from weaklink.harness.base.durations import format_duration, parse_duration_option
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.build import plan_loader
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.results.lookup import find_run_directory
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
 from weaklink.harness.search.shrink.saved_run import (
     NoSmallerPlan,
@@ -32,7 +32,7 @@ def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
         UserError: If no check of the run is invalid.
     """
     time_limit = None if max_time is None else parse_duration_option("--max-time", max_time)
-    run_dir = plan_loader.find_run_directory(name, results_dir)
+    run_dir = find_run_directory(name, results_dir)
     if time_limit is None:
         time_limit = choose_time_limit(run_dir)
     search = shrink_search(run_dir, time_limit, results_dir)

@@ -10,7 +10,6 @@ from dataclasses import asdict
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.build import plan_loader
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli.layout import (
     format_block,
     format_status_line,
@@ -21,6 +20,7 @@ from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.smoke import (
     SmokeResult,

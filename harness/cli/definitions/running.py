@@ -108,9 +108,9 @@ def run(
     Each run starts the system, applies the workload and the faults, and checks the recorded
     history. A run passes if its verdicts match the plan's expectations.
     """
-    from weaklink.harness.build.plan_loader import PlanOverrides
     from weaklink.harness.cli.commands import run as commands
     from weaklink.harness.executors.execution import ExecutorConfig
+    from weaklink.harness.plan.overrides import PlanOverrides
 
     overrides = PlanOverrides(
         driver,

@@ -115,9 +115,10 @@ def fuzz(
     adapter stands for the guarantees that it declares, and that of another system for its plans.
     """
     from weaklink.harness.base.durations import parse_duration_option
-    from weaklink.harness.build.plan_loader import PlanOverrides, may_declare_guarantees
+    from weaklink.harness.build.plan_loader import may_declare_guarantees
     from weaklink.harness.cli.commands.fuzz import run_fuzz
     from weaklink.harness.executors.execution import ExecutorConfig
+    from weaklink.harness.plan.overrides import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
 
     if max_time is None:  # Each guarantee needs about a minute.
@@ -182,9 +183,9 @@ def chaos(
     counted. To vary the plans as well, use `weaklink fuzz`.
     """
     from weaklink.harness.base.durations import parse_duration_option
-    from weaklink.harness.build.plan_loader import PlanOverrides
     from weaklink.harness.cli.commands.fuzz import run_chaos
     from weaklink.harness.executors.execution import ExecutorConfig
+    from weaklink.harness.plan.overrides import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(

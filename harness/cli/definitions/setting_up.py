@@ -33,8 +33,8 @@ def validate(
     explain: bool,
 ) -> int:
     """Check plans for errors without running them."""
-    from weaklink.harness.build.plan_loader import PlanOverrides
     from weaklink.harness.cli.commands import list_plans
+    from weaklink.harness.plan.overrides import PlanOverrides
 
     overrides = PlanOverrides(driver, set_options=set_, matrix=matrix)
     list_plans.validate_plans(plans, overrides, explain=explain)

@@ -16,7 +16,7 @@ from weaklink.harness.drivers.vm.outcome import GuestOutcome
 from weaklink.harness.drivers.vm.protocol import GuestMessage, MalformedMessageError, MessageKind
 from weaklink.harness.drivers.vm.recording import RECORDING_FILE
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
-from weaklink.harness.interfaces.driver import DriverStatus
+from weaklink.harness.interfaces.driver import DriverStatus, StatusCallback
 from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
     HISTORY_FILE,
@@ -24,7 +24,6 @@ from weaklink.harness.results.run_directory import (
     RESULTS_FILE,
     RunDirectory,
 )
-from weaklink.harness.run.options import StatusCallback
 
 # These decide what a later command executes or concludes, so only the host writes them.
 _HOST_FILES = (PLAN_FILE, HISTORY_FILE, RESULTS_FILE, RECORDING_FILE, BUNDLE_FILE, RUN_LOG_FILE)

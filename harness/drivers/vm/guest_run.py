@@ -35,13 +35,16 @@ from weaklink.harness.drivers.vm.recording import (
     describe_host_cpu,
     save_recording,
 )
-from weaklink.harness.interfaces.driver import DriverResult, select_options
+from weaklink.harness.interfaces.driver import (
+    DrivenRun,
+    DriverResult,
+    StatusCallback,
+    select_options,
+)
 from weaklink.harness.machine.installer.installation import CHANNEL_VARIABLE
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.results.run_directory import RunDirectory
-from weaklink.harness.run.driven_run import DrivenRun
-from weaklink.harness.run.options import StatusCallback
 
 GUEST_MAIN = "weaklink.harness.run.guest_main"
 

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
+from weaklink.harness.base.install_hints import require_ssh_libraries
 from weaklink.harness.base.log import redacting
 from weaklink.harness.build import components, plan_loader
-from weaklink.harness.build.libraries import require_ssh_libraries
 from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
@@ -29,6 +29,8 @@ from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
 from weaklink.harness.interfaces.system import System, is_import_path
 from weaklink.harness.interfaces.workload import omit_znode_delete
+from weaklink.harness.plan.lookup import PLAN_SUFFIXES
+from weaklink.harness.plan.overrides import PlanOverrides, options_from_flags
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target
@@ -145,7 +147,7 @@ class _ShellTarget(Struct, frozen=True):
 
 
 def _is_plan_path(name: str) -> bool:
-    return name.endswith(plan_loader.PLAN_SUFFIXES) or "/" in name
+    return name.endswith(PLAN_SUFFIXES) or "/" in name
 
 
 def _target_from_plan(
@@ -154,7 +156,7 @@ def _target_from_plan(
     """Return the system and hosts for a shell to start, as configured in a plan file."""
     nodes_override = () if node_count is None else (f"nodes={node_count}",)
     plans = plan_loader.build_plans_without_kernel(
-        [path], plan_loader.PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
+        [path], PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
     )
     if len(plans) != 1:
         raise UserError(f"{path}: a shell needs exactly one plan, but found {len(plans)}")
@@ -173,7 +175,7 @@ def _target_from_name(
     name: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
 ) -> _ShellTarget:
     """Return the system and hosts for a shell to start, given a system name and the flags."""
-    options = plan_loader.options_from_flags(set_options, "system", name)
+    options = options_from_flags(set_options, "system", name)
     if name in USAGE_BY_SYSTEM and not options:
         raise UserError(
             f"{name}: this system needs a program; use {executable_name()} shell "

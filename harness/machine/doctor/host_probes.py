@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from weaklink.harness.base import kernels
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.build.libraries import require_ssh_libraries
+from weaklink.harness.base.install_hints import require_ssh_libraries
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.drivers.live.native.native_build import ensure_built
 from weaklink.harness.drivers.live.platforms.capability_probe import (

@@ -21,19 +21,19 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
-from weaklink.harness.build import build, plan_loader
+from weaklink.harness.build import build
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.build.libraries import prepare_dependencies
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.executors.execution import as_run_result, run_catching_errors
 from weaklink.harness.executors.process_pool import imap_unordered
-from weaklink.harness.executors.subprocess_run import run_timeout
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.migration import dump_saved_plan
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import refresh_index
 from weaklink.harness.report.page.run_page import link_shrunk_run
@@ -61,6 +61,7 @@ from weaklink.harness.results.run_result import (
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
@@ -233,7 +234,7 @@ def shrink_saved_run(
         has_time_left=lambda: seconds_spent() < search_time_s,
     )
     path = run_dir / SHRUNK_PLAN_FILE
-    overrides = plan_loader.PlanOverrides(results_dir=results_dir)
+    overrides = PlanOverrides(results_dir=results_dir)
 
     def fraction_spent(budget_fraction: float = plan_time_fraction) -> float:
         return seconds_spent() / max(search_time_s * budget_fraction, 1e-9)

@@ -14,8 +14,8 @@ import weaklink
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.failure_db import load_failures
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search import campaign, chaos

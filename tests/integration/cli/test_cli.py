@@ -22,8 +22,9 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import find_plan_errors
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.report.reported_run import ReportedRun

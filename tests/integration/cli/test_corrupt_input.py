@@ -17,9 +17,9 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.build import build
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.cli.main import main
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

@@ -18,9 +18,9 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.matrix_record import load_matrices
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.executors.execution import run_catching_errors
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.results.run_directory import create_run_directory
 from weaklink.harness.run.options import RunOptions
 

@@ -11,8 +11,9 @@ from weaklink import plugin
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.stats import StatsChecker
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.pytest_plugin import WeaklinkFixture
 
 GAP = Gap(GapCode.RECOVERY_NOT_CHECKED, "the cellar was dark", "Bring a lamp.")

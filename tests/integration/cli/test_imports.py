@@ -94,7 +94,8 @@ def list_imports(code: str, directory: Path, *arguments: str) -> set[str]:
             "list",
             {
                 "weaklink.checker.linearizability.checker",
-                "weaklink.harness.build",
+                "weaklink.harness.build.components",
+                "weaklink.harness.build.resolved_plan",
                 *OTHER_WORKLOADS,
                 *PROCESS_MACHINERY,
             },
@@ -173,7 +174,7 @@ def test_run_of_bundled_plan_imports_no_application_testing(
 def test_no_plan_of_a_bundled_system_is_built_with_application_testing(tmp_path: Path) -> None:
     code = """
 from weaklink.harness.build.build import assemble_test, load_built_plan
-from weaklink.harness.build.plan_loader import BUNDLED_PLANS_DIR, list_plans_recursively
+from weaklink.harness.plan.lookup import BUNDLED_PLANS_DIR, list_plans_recursively
 
 for system in ("raft", "zookeeper", "craq"):
     for path in list_plans_recursively(BUNDLED_PLANS_DIR / system):
@@ -190,7 +191,7 @@ for system in ("raft", "zookeeper", "craq"):
         ("weaklink.harness.cli.main", {"click", "logging", "weaklink.harness.base.errors"}),
         ("weaklink.harness.pytest_plugin", {"click", "msgspec", "weaklink.harness.base.errors"}),
         (
-            "weaklink.harness.drivers.live.state_machines.node_runtime",
+            "weaklink.harness.run.node_main",
             {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis.faults"},
         ),
     ],

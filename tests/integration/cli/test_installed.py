@@ -15,23 +15,23 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.build import plan_loader, seeded_bugs
+from weaklink.harness.build import seeded_bugs
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.check.recheck import build_recheck_checkers
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.live.platforms.ssh.code_archive import build_agent_archives
 from weaklink.harness.history.history import History
+from weaklink.harness.plan.lookup import find_bundled_plan, find_plan_files
 
 
 def test_bundled_plan_is_found_by_name_from_any_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert plan_loader.find_plan_files("demo-craq") == [find_bundled_plan("demo-craq")]
-    assert plan_loader.find_plan_files("recipes/counter") == [find_bundled_plan("recipes/counter")]
+    assert find_plan_files("demo-craq") == [find_bundled_plan("demo-craq")]
+    assert find_plan_files("recipes/counter") == [find_bundled_plan("recipes/counter")]
     with pytest.raises(PlanError, match="did you mean 'demo-craq'"):
-        plan_loader.find_plan_files("demo-crak")
+        find_plan_files("demo-crak")
 
 
 def test_user_plan_takes_precedence_over_bundled_plan(
@@ -41,8 +41,8 @@ def test_user_plan_takes_precedence_over_bundled_plan(
     user_plan = Path("plans", "mine", "demo-craq.yaml")
     user_plan.parent.mkdir(parents=True)
     user_plan.write_text("system: craq\n")
-    assert plan_loader.find_plan_files("demo-craq") == [user_plan]
-    assert plan_loader.find_plan_files("demo-zookeeper") == [find_bundled_plan("demo-zookeeper")]
+    assert find_plan_files("demo-craq") == [user_plan]
+    assert find_plan_files("demo-zookeeper") == [find_bundled_plan("demo-zookeeper")]
 
 
 def test_test_suite_refuses_to_run_against_an_installed_copy(tmp_path: Path) -> None:

@@ -12,9 +12,10 @@ import pytest
 import weaklink
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_ERROR
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import run_catching_errors
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.report.attribution import MACHINE, attribute_error
 from weaklink.harness.run.options import RunOptions
 

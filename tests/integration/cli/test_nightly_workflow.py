@@ -20,9 +20,9 @@ from bench.papers.__main__ import measure
 from tests.support.github_artifacts import copy_artifact, download_artifacts
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND, parse_duration
-from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.lookup import find_plan_files, list_plans_recursively
 from weaklink.harness.plan.parser import read_plan
 from weaklink.systems import REGISTRY
 
@@ -69,7 +69,7 @@ def parse_search(search: str) -> dict[str, Any]:
 
 def list_plan_files(search: str) -> list[Path]:
     names = parse_search(search)["plans"]
-    return [path for name in names for path in plan_loader.find_plan_files(str(ROOT / name))]
+    return [path for name in names for path in find_plan_files(str(ROOT / name))]
 
 
 def follow_links(start: Path) -> set[Path]:
@@ -104,7 +104,7 @@ def test_bundled_system_is_fuzzed(system: str) -> None:
 
 @pytest.mark.quick
 def test_chaos_has_all_plans_for_bundled_systems_and_time_to_run_them_live() -> None:
-    plans = {path: read_plan(path) for path in plan_loader.list_plans_recursively(ROOT / "plans")}
+    plans = {path: read_plan(path) for path in list_plans_recursively(ROOT / "plans")}
     # The experiments are measurements for fixed seeds. The job `claims` and `make real` run them.
     bundled = {
         path: plan

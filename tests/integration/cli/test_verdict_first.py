@@ -22,8 +22,8 @@ from weaklink import RegisterModel
 from weaklink.checker.base import budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

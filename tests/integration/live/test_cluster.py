@@ -40,7 +40,7 @@ class System(EchoSystem):
 # Prints the top-level packages imported by the node and proxy entry points and the bundled systems.
 LIST_IMPORTS_SCRIPT = """
 import sys
-import weaklink.harness.drivers.live.state_machines.node_runtime
+import weaklink.harness.run.node_main
 import weaklink.harness.drivers.live.links.proxy_main
 from weaklink.harness.build.components import build_system
 from weaklink.harness.interfaces.driver import SystemSpec
@@ -69,9 +69,7 @@ def find_node_pid(name: str, run_dir: Path) -> int:
             log = os.readlink(entry / "fd" / "2")
         except OSError:
             continue
-        if b"weaklink.harness.drivers.live.state_machines.node_runtime" in argv and log == str(
-            run_dir / name / "node.log"
-        ):
+        if b"weaklink.harness.run.node_main" in argv and log == str(run_dir / name / "node.log"):
             return int(entry.name)
     raise AssertionError(f"no process of {name}")
 

@@ -18,11 +18,12 @@ from tests.support.live.scripted_programs import run_on_program
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.build.build import assemble_test
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.drivers.live.processes.stack_dump import dump_stacks, read_core_stack
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.script import tell_driver
 from weaklink.harness.interfaces.driver import DumpStacksCommand
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.report.text.stacks import condense_dump, select_stacks
 from weaklink.harness.results.node_logs import read_all_logs, separate_stack_dumps

@@ -11,8 +11,8 @@ from tests.support.common_plugin import probe_capabilities
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.seeds import Seeds
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
 

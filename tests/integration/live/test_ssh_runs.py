@@ -32,8 +32,8 @@ from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ss
 from tests.support.paths import SCRIPT_PYTHONPATH
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -18,7 +18,7 @@ from weaklink.systems import REGISTRY
 
 BUILD_SYSTEMS_SCRIPT = """
 import sys
-import weaklink.harness.drivers.live.state_machines.node_runtime
+import weaklink.harness.run.node_main
 import weaklink.harness.drivers.live.links.proxy_main
 import weaklink.harness.drivers.live.platforms.ssh.remote_agent
 from weaklink.harness.drivers.live.clocks import faketime

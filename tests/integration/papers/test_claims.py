@@ -23,7 +23,8 @@ from bench.papers.experiment import (
 )
 from bench.papers.registry import CLAIMS
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
+from weaklink.harness.plan.overrides import PlanOverrides
 
 PLANS = sorted({plan for claim in CLAIMS for plan in claim.plans})
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

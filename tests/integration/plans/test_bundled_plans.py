@@ -13,8 +13,8 @@ from tests.support.seeds import Seeds
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.run.options import Retention, RunOptions

@@ -12,7 +12,7 @@ from tests.support.builders.quorum_store import STORE_SOURCE, make_quorum_store_
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.run.options import Retention, RunOptions

@@ -10,8 +10,8 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.history.history import History
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.integration.plans.test_bundled_plans import STARTED
 from tests.support.seeds import Seeds
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

@@ -10,7 +10,8 @@ import pytest
 from scripts.draw_gallery import REPLICA_PLOTS, Plot, list_plots, load_gallery, simulate
 from tests.support.plot_layout import draw_and_check_layout
 from tests.support.suites_plugin import list_seed_params
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.search.random_plans import generate_plan
 
 MAX_RUNS_PER_GRAPH = 30

@@ -14,8 +14,9 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.cli.app import app
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.run.run_plan import run_plan
 
 PAGE = (ROOT / "docs/tutorials/guided-tour.md").read_text(encoding="utf-8")

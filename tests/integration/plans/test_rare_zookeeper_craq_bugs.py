@@ -11,8 +11,8 @@ import yaml
 from bench.bugs.search import inject_bug, run_trial
 from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.system import NullInvariantChecker
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems.craq.system import Craq
 from weaklink.systems.zookeeper.system import BundledZooKeeper

@@ -25,9 +25,10 @@ from bench.bugs.search import (
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import PlanOverrides, find_bundled_plan
 from weaklink.harness.build.seeded_bugs import workload_bugs
 from weaklink.harness.interfaces.state_machine import NodeStateMachine
+from weaklink.harness.plan.lookup import find_bundled_plan
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.base_plans import load_base_plans
 from weaklink.harness.search.random_plans import select_base_plans

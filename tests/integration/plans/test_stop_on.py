@@ -11,8 +11,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.check.recheck import recheck_run
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan

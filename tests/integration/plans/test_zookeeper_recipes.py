@@ -16,9 +16,9 @@ from tests.support.seeds import Seeds
 from tests.support.suites_plugin import list_variant_params
 from weaklink.checker.interface import CheckResult
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import list_plans_in
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.lookup import list_plans_in
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

@@ -20,11 +20,12 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.build.plan_loader import PlanOverrides, build_plans
+from weaklink.harness.build.plan_loader import build_plans
 from weaklink.harness.cli import main
 from weaklink.harness.drivers.vm import kernel_build, kernel_cache, linux_source
 from weaklink.harness.drivers.vm.kernel_cache import KERNEL_VARIABLE, ensure_kernel, find_kernel
 from weaklink.harness.machine.doctor.vm_probes import describe_vm_kernel
+from weaklink.harness.plan.overrides import PlanOverrides
 
 REAL_TOOLS = ("make", "patch", "sh", "cat", "cp", "grep", "rm")
 

@@ -15,12 +15,14 @@ import socket
 import sys
 import threading
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import uvloop
 from echo_system import EchoReply, EchoRequest, EchoSystem
 
+from weaklink.harness.build.components import build_system
 from weaklink.harness.drivers.live.links.connections import (
     LOOPBACK,
     FrameCodec,
@@ -63,7 +65,7 @@ class ObservedNode(NodeRuntime):
     """A node that signals each request and each finished sync, once it has handled them."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(loop)
+        super().__init__(loop, partial(build_system, is_trusted=True))
         self.handled_requests = asyncio.Semaphore(0)
         self.handled_syncs = asyncio.Semaphore(0)
 

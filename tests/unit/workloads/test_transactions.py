@@ -16,9 +16,9 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, info, ok
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.workloads import REGISTRY

@@ -16,6 +16,7 @@ from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.commands.smoke import format_advice
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.run.smoke import SmokeStep
 
 SERVER = """
@@ -52,7 +53,7 @@ def _work_in_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 def generate_plan(command: list[str]) -> Any:
     """Run `init`, assert that its plan is valid, and return the plan's data."""
     init_plan(command, Path("plan.yaml"))
-    assert plan_loader.build_plans(["plan.yaml"], plan_loader.PlanOverrides())
+    assert plan_loader.build_plans(["plan.yaml"], PlanOverrides())
     return yaml.safe_load(Path("plan.yaml").read_text())
 
 

@@ -20,6 +20,7 @@ from weaklink.apps.compose import compose_trial
 from weaklink.apps.compose.compose_plan import draft_compose_plan
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.build import plan_loader
+from weaklink.harness.plan.overrides import PlanOverrides
 
 DATA = ROOT / "apps/tests/data/compose"
 PLAN = Path("generated.yaml")
@@ -46,7 +47,7 @@ def _work_in_copy_of_test_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 def generate_plan(file: str = "compose.yaml") -> Any:
     """Run `init`, assert that its plan is valid, and return the plan's data."""
     init_compose_plan([file], (), PLAN)
-    assert plan_loader.build_plans([str(PLAN)], plan_loader.PlanOverrides())
+    assert plan_loader.build_plans([str(PLAN)], PlanOverrides())
     return yaml.safe_load(PLAN.read_text())
 
 
@@ -153,7 +154,7 @@ def test_commented_examples_are_valid_for_a_single_service(image: str) -> None:
     text = PLAN.read_text().replace("# order:", "order:").replace("# properties:", "properties:")
     PLAN.write_text(text.replace("\n#   -", "\n  -").replace("\n#     ", "\n    "))
     assert len(yaml.safe_load(PLAN.read_text())["properties"]) == 1
-    assert plan_loader.build_plans([str(PLAN)], plan_loader.PlanOverrides())
+    assert plan_loader.build_plans([str(PLAN)], PlanOverrides())
 
 
 def test_etcd_cluster_gets_the_register_workload() -> None:

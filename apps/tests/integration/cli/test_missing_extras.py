@@ -15,8 +15,9 @@ from packaging.requirements import Requirement
 from tests.support.paths import ROOT
 from weaklink.apps.requirements import APPS_PACKAGES
 from weaklink.harness.base.exit_codes import EXIT_ERROR
-from weaklink.harness.build.plan_loader import PlanOverrides, build_plans
+from weaklink.harness.build.plan_loader import build_plans
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.overrides import PlanOverrides
 
 pytestmark = pytest.mark.quick
 

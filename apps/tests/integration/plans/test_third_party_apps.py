@@ -11,7 +11,7 @@ import pytest
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import list_plans_in
+from weaklink.harness.plan.lookup import list_plans_in
 
 PLANS = list_plans_in(ROOT / "apps/plans/services")
 

@@ -292,7 +292,7 @@ def test_full_disk_is_an_error_and_no_finding(
 def test_ordinary_user_gets_parallel_runs(project: AccountProject) -> None:
     code = """
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
-from weaklink.harness.build.plan_loader import PlanOverrides
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.apps.sweep.plan_loader import load_sweep_plan
 from weaklink.apps.sweep.search import _can_run_side_by_side
 assert not unshare.has_admin_capability()

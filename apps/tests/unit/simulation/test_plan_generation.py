@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.search.random_plans import generate_plan
 
 

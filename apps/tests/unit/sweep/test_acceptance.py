@@ -20,7 +20,7 @@ from weaklink.apps.sweep.acceptance import AcceptedFindings, SweepScope, load_ac
 from weaklink.apps.sweep.effects.records import ChangeKind, DeviationKind, TableKey
 from weaklink.apps.sweep.result import CaseResult, SweepState
 from weaklink.harness.base.errors import PlanError, UserError
-from weaklink.harness.build.plan_loader import list_plans_in
+from weaklink.harness.plan.lookup import list_plans_in
 from weaklink.harness.results.run_directory import write_json
 from weaklink.harness.search.accepted_file import save_accepted
 

@@ -15,7 +15,8 @@ from weaklink.apps.plan_sections import has_command
 from weaklink.apps.sweep.plan_loader import load_sweep_plan
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.build.build import assemble_test, build_plan, load_plan
-from weaklink.harness.build.plan_loader import PlanOverrides, build_plans
+from weaklink.harness.build.plan_loader import build_plans
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan, dump_plan
 
 COMMAND = ["sh", "-c", 'curl ${BASE_URL} $${A} {api} -d \'{"a": {"b": 1}}\' {{x}}', "010", "no", ""]

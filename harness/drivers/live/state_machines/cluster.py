@@ -46,7 +46,7 @@ from weaklink.nemesis.actions import (
 )
 from weaklink.nemesis.runtime.actions import NodeFaults
 
-NODE_MAIN = "weaklink.harness.drivers.live.state_machines.node_runtime"
+NODE_MAIN = "weaklink.harness.run.node_main"
 
 
 class StateMachineCluster(LiveCluster):

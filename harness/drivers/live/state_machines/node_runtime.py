@@ -1,8 +1,4 @@
-"""The process of a node, which feeds its state machine and executes the effects.
-
-It is started with `python -m`, and the arguments `NAME FD`, where FD is its end of the control
-pipe.
-"""
+"""Inside the process of a node: feed its state machine, and execute the effects."""
 
 from __future__ import annotations
 
@@ -11,7 +7,7 @@ import contextlib
 import gc
 import sys
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +16,6 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.build import components
 from weaklink.harness.drivers.live.capture.writer import RECEIVE, SEND, START, TIMER, CaptureWriter
 from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import NamedTimers, SkewedNodeClock
@@ -36,6 +31,7 @@ from weaklink.harness.drivers.live.links.connections import (
 )
 from weaklink.harness.drivers.live.processes import child_runtime, control_channel
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompactWal,
@@ -49,11 +45,13 @@ from weaklink.harness.interfaces.state_machine import (
     SetTimer,
     format_log_event,
 )
-from weaklink.harness.interfaces.system import StateMachineSystem
+from weaklink.harness.interfaces.system import StateMachineSystem, System
 from weaklink.nemesis.runtime.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 
 # How long a node waits to connect to its peers, which may be busy, before it starts.
 INITIAL_CONNECT_TIMEOUT_S = 1.0
+
+SystemBuilder = Callable[[SystemSpec], System]
 
 
 class _DeferredSend(Struct, frozen=True, gc=False):
@@ -74,8 +72,9 @@ class NodeRuntime:
     immediately, because they are not externally visible and their effects are deferred as well.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, build_system: SystemBuilder) -> None:
         self._loop = loop
+        self._build_system = build_system
         self._clock = SkewedNodeClock()
         self._timers = NamedTimers(loop, self._clock, self._on_timer)
         # An int is a barrier: the WAL sequence number that later entries wait for.
@@ -112,7 +111,7 @@ class NodeRuntime:
 
     async def _configure(self, request: control_channel.ConfigureNode) -> None:
         """Build the state machine, open the WAL, and start listening."""
-        system = components.build_system(request.spec, is_trusted=True)
+        system = self._build_system(request.spec)
         node_id = self._node_id = request.node_id
         assert isinstance(system, StateMachineSystem)
         self._stream_name = f"{node_id}/{request.incarnation}"
@@ -277,12 +276,12 @@ class NodeRuntime:
         sys.stderr.flush()
 
 
-def main() -> None:
+def serve_node(build_system: SystemBuilder, control_fd: int) -> None:
     """Run one node until killed, or until the control pipe closes."""
     # Otherwise the WAL thread would wait up to 5 ms for the GIL after each sync.
     sys.setswitchinterval(0.0005)
     child_runtime.run_child_process(
-        lambda: (NodeRuntime(asyncio.get_running_loop()).channel, None), int(sys.argv[2])
+        lambda: (NodeRuntime(asyncio.get_running_loop(), build_system).channel, None), control_fd
     )
 
 
@@ -352,7 +351,3 @@ class NodeTransport:
     def _create_client_connection(self) -> FramedConnection:
         self._client_connection = self._create_connection()
         return self._client_connection
-
-
-if __name__ == "__main__":
-    main()

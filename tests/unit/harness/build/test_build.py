@@ -22,13 +22,13 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.build import build, components, plan_builder
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.build.plan_builder import find_plan_errors
-from weaklink.harness.build.plan_loader import PlanOverrides
 from weaklink.harness.cli.commands.run import run_plans
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.interfaces.driver import DriverConfig, SystemSpec
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.workload import Workload
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import DropLinks, HealLinks
 from weaklink.nemesis.faults import REGISTRY as FAULTS

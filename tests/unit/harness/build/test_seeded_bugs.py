@@ -13,9 +13,9 @@ from weaklink import systems, workloads
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.build import components
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.workload import CORRECT, SeededVariant
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.systems.zookeeper.system import BundledZooKeeper
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from weaklink.harness.build.plan_loader import BUNDLED_PLANS_DIR, find_plans_for_system
+from weaklink.harness.plan.lookup import BUNDLED_PLANS_DIR, find_plans_for_system
 
 
 def test_copy_of_a_bundled_plan_replaces_it(tmp_path: Path) -> None:

@@ -1,20 +1,25 @@
 """Compare the acceptance of a run's failures with the rules in docs/how-to/fuzzing.md."""
 
 from __future__ import annotations
+
 from itertools import product
-from weaklink.checker.interface import CheckResult
-from weaklink.checker.interface import Verdict
-from weaklink.checker.proof.findings import Finding
-from weaklink.harness.check.accepted_failures import list_new_signatures
-from weaklink.harness.check.accepted_failures import mark_accepted_checks
-from weaklink.harness.check.accepted_failures import put_new_finding_first
-from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.run_result import CheckOutcome
-from weaklink.harness.results.run_result import compare_with_expected
-from weaklink.harness.results.run_result import get_accepted_reason
-from weaklink.harness.run.summary import run_signature
+
 import pytest
+
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
+from weaklink.harness.check.accepted_failures import (
+    list_new_signatures,
+    mark_accepted_checks,
+    put_new_finding_first,
+)
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.results.run_result import (
+    CheckOutcome,
+    compare_with_expected,
+    get_accepted_reason,
+)
+from weaklink.harness.run.summary import run_signature
 
 PLAN = Plan(name="plan", system=ComponentSpec("toy"), workload=ComponentSpec("register"))
 CHECKS = ("invariants", "linearizable", "convergence")

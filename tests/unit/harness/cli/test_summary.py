@@ -12,10 +12,11 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.build.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.cli.summary import format_checks, format_run_summary
 from weaklink.harness.executors import execution
 from weaklink.harness.executors.execution import error_result
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.error_findings import error_to_finding
 from weaklink.harness.results.run_evidence import FaultCount, RunEvidence
 from weaklink.harness.results.run_result import CheckOutcome, format_headline

@@ -13,8 +13,9 @@ import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
-from weaklink.harness.build.plan_loader import PlanOverrides, load_cells
+from weaklink.harness.build.plan_loader import load_cells
 from weaklink.harness.cli.definitions.running import run as run_command
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.results.repro_command import format_repro_command

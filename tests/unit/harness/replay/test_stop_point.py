@@ -1,20 +1,21 @@
 """Where a replay stops, and whether it was identical until then."""
 
 from __future__ import annotations
-from msgspec.structs import replace
+
 from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.findings import Finding
-from weaklink.harness.base.durations import MS
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.replay.guest_stop import compare_until
-from weaklink.harness.replay.stop_point import StopPoint
-from weaklink.harness.replay.stop_point import choose_stop_point
+from weaklink.harness.replay.stop_point import StopPoint, choose_stop_point
 from weaklink.harness.results.run_result import CheckOutcome
-import pytest
 
 OPS = [
     Op(0, 1 * SECOND, 0, "invoke", "write", 1, node="n1"),

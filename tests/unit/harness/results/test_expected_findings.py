@@ -8,7 +8,7 @@ from tests.unit.checker.transactions.test_anomalies import check_history
 from tests.unit.checker.transactions.test_cycle_survey import EXAMPLES, make_concurrent
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.report.text.verdicts import build_verdict_rows
 from weaklink.harness.results.run_result import compare_all_with_expected, format_headline
 

@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import PlanOverrides, find_searched_path
+from weaklink.harness.build.plan_loader import find_searched_path
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.machine.doctor import host_probes
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.search.accepted_file import get_accepted_path
 from weaklink.harness.search.api import fuzz

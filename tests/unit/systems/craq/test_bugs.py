@@ -11,9 +11,9 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.build import components
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.workload import CORRECT
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.systems.craq.cluster_config import ChainConfig
 from weaklink.systems.craq.message import Ack, Reply, Update
 

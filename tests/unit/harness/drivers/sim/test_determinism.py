@@ -23,7 +23,7 @@ from weaklink.harness.build import build
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.plan_loader import find_bundled_plan
+from weaklink.harness.plan.lookup import find_bundled_plan
 
 def run_plan(name, seed, *settings):
     plan = load_plan(find_bundled_plan(name), [f"seed={seed}", *settings])

@@ -22,9 +22,9 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.describe.plan_info import describe_system
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.reported_run import ReportedRun

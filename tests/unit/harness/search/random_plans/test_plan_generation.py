@@ -11,9 +11,9 @@ from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import find_plan_errors
-from weaklink.harness.build.plan_loader import find_bundled_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

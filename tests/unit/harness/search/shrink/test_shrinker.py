@@ -31,8 +31,8 @@ from weaklink.harness.results.run_result import failure_signatures
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
-from weaklink.harness.search import shrink
 from weaklink.harness.search.random_plans.system_settings import find_thresholds
+from weaklink.harness.search.shrink import saved_run
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.explicit_ops import make_ops_explicit
 from weaklink.harness.search.shrink.failing_run import FailingRun
@@ -95,13 +95,13 @@ def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -
     assert summaries[0] == summaries[1] and len(summaries[0]) > 500
 
 
-def start_shrinking(plan: Plan) -> tuple[FailingRun, shrink._TrialRunner]:
+def start_shrinking(plan: Plan) -> tuple[FailingRun, saved_run._TrialRunner]:
     """Run a failing plan, and return the run and a runner that looks for the same failure."""
     captured: list[tuple[History, Mapping[str, CheckResult]]] = []
     result = run_plan(plan, RunOptions(on_checked=lambda *args: captured.append(args)))
     signature = failure_signatures(result.results)[0]
-    first = shrink._make_failing_run(plan, *captured[0], result.metrics, signature)
-    return first, shrink._TrialRunner(signature, first, timeout_s=600)
+    first = saved_run._make_failing_run(plan, *captured[0], result.metrics, signature)
+    return first, saved_run._TrialRunner(signature, first, timeout_s=600)
 
 
 def run_history(plan: Plan) -> History:
@@ -244,9 +244,9 @@ def test_candidate_with_more_faults_or_operations_is_rejected(faults: int, ops: 
 def test_candidate_that_hangs_does_not_reproduce_the_failure(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(shrink, "run_plan", lambda *_, **__: time.sleep(600))
+    monkeypatch.setattr(saved_run, "run_plan", lambda *_, **__: time.sleep(600))
     plan = load_plan({"system": "toy", "workload": "register"})
-    assert shrink._TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
+    assert saved_run._TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
 
 
 @pytest.mark.slow
@@ -260,7 +260,7 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
     monkeypatch.chdir(tmp_path)
     assert main(["run", "toy-split-brain", "--time-limit", "6s"]) == 0
     monkeypatch.setattr(
-        shrink,
+        saved_run,
         "run_catching_errors",
         lambda plan, **kwargs: run_catching_errors(
             replace(plan, ops=None, time_limit=8 * SECOND), **kwargs
@@ -301,8 +301,8 @@ def test_simulated_shrinking_counts_cpu_time_unless_the_machine_is_far_too_slow(
     clocks = SimpleNamespace(
         monotonic=iter((100, 100 + elapsed_s)).__next__, process_time=iter((20, 23)).__next__
     )
-    monkeypatch.setattr(shrink, "time", clocks)
-    assert shrink._start_stopwatch(driver, max_slowdown=10)() == expected_s
+    monkeypatch.setattr(saved_run, "time", clocks)
+    assert saved_run._start_stopwatch(driver, max_slowdown=10)() == expected_s
 
 
 def test_trial_must_fail_with_the_recovery_phase_too(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -310,6 +310,6 @@ def test_trial_must_fail_with_the_recovery_phase_too(monkeypatch: pytest.MonkeyP
     plan = load_plan({"system": "toy", "workload": "register"})
     failure = FailingRun(plan, History([]), 0, failure_time=1)
     signature = FailureSignature("invariants", Verdict.INVALID, "warm-up")
-    trials = shrink._TrialRunner(signature, failure, timeout_s=600)
+    trials = saved_run._TrialRunner(signature, failure, timeout_s=600)
     monkeypatch.setattr(trials, "run_once", lambda tried: None if tried == plan else failure)
     assert trials(plan) is None
