@@ -86,7 +86,7 @@ from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import to_json_data, value_key, values_equal
 from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals

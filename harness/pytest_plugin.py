@@ -47,8 +47,8 @@ class WeaklinkFixture:
             The result of the run.
         """
         from weaklink.harness.api import load_and_run_plan
+        from weaklink.harness.base.text import strip_control_chars
         from weaklink.harness.cli.summary import format_run_summary
-        from weaklink.harness.history.formatting import strip_control_chars
 
         result, loaded_plan = load_and_run_plan(plan, overrides, self._directory / "results")
         if result.exit_code:
@@ -67,8 +67,8 @@ class WeaklinkFixture:
         The arguments are those of `weaklink.run_matrix`.
         """
         from weaklink.harness.api import run_matrix
+        from weaklink.harness.base.text import strip_control_chars
         from weaklink.harness.cli.matrix_summary import format_matrix_summary
-        from weaklink.harness.history.formatting import strip_control_chars
 
         results_dir = self._directory / "results"
         result = run_matrix(plan, *overrides, matrix=matrix, jobs=jobs, results_dir=results_dir)

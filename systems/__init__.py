@@ -107,7 +107,7 @@ class SystemTraits(NamedTuple):
 
     def describe_size(self, nodes: int) -> str:
         """Return what reports say about the system's size, given the plan's `nodes`."""
-        from weaklink.harness.history.formatting import pluralize  # Nodes start without it.
+        from weaklink.harness.base.text import pluralize  # Nodes start without it.
 
         return pluralize(nodes, "node")
 

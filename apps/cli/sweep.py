@@ -20,9 +20,9 @@ from weaklink.apps.sweep.search import sweep_search
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import LOGGER
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import format_accept_command
 from weaklink.harness.search.campaign import CampaignOptions

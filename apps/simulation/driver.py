@@ -45,10 +45,10 @@ from weaklink.harness.base.log import COMMAND_LOGGER, redact
 from weaklink.harness.base.project_imports import make_import_variables
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.capability_probe import check_can_drop_root
 from weaklink.harness.drivers.live.platforms.host import ProcessSpec
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver import (
     DriverConfig,
     DriverConfigHook,

@@ -18,7 +18,7 @@ from weaklink.apps.codes import AppNoteCode
 from weaklink.apps.simulation import seccomp
 from weaklink.apps.simulation.fs_isolation import FileSystemView
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 
 NATIVE_LOG_SUFFIX = ".native"
 MAX_LISTED_NAMES = 5

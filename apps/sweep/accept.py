@@ -14,8 +14,8 @@ from weaklink.apps.sweep.session_spec import SweepFinding
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.log import log_warning
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.build.plan_loader import find_searched_path
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.search.accept import (
     AcceptanceUpdate,
     accept_campaign_failures,

@@ -20,7 +20,7 @@ from weaklink.apps.sweep.effects.reference import mask_ids
 from weaklink.apps.sweep.scenario.traces import generalize_labels
 from weaklink.apps.sweep.session_spec import SweepFinding
 from weaklink.harness.base.options import OneOrMany, Options
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.search.accepted_file import AcceptedFile, Reason, load_accepted
 
 SweepDepth = Annotated[int, Meta(ge=1, le=2)]

@@ -22,7 +22,7 @@ from weaklink.apps.sweep.session_spec import FILES_TABLE, RequestProfile, Servic
 from weaklink.apps.sweep.sweep_cases import SweepStatus
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.harness.base.text import join_truncated, pluralize
 from weaklink.nemesis.actions import CLIENTS
 
 _MAX_LISTED = 3

@@ -10,7 +10,7 @@ from weaklink.apps.sweep.acceptance import SweepScope
 from weaklink.apps.sweep.model import ScenarioModel
 from weaklink.apps.sweep.result import CaseResult
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 
 UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
 

@@ -15,7 +15,7 @@ from weaklink.apps.intercept.traffic import TrafficFlow, TrafficKind, UndecodedT
 from weaklink.apps.services.stubs.calls import suggest_stub
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
 from weaklink.checker.proof.gaps import Gap, mark_accepted
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.nemesis.actions import CLIENTS
 
 _WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)

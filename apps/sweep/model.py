@@ -23,7 +23,7 @@ from weaklink.apps.sweep.session_spec import (
 )
 from weaklink.apps.sweep.sweep_cases import DATASTORES
 from weaklink.harness.base.durations import MS
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.nemesis.actions import CLIENTS
 
 

@@ -30,7 +30,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
     combine_exit_codes,
 )
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.report.text import junit
 from weaklink.harness.results.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.results.run_result import RunResult

@@ -36,10 +36,10 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.safe_paths import ensure_inside, relative_to_cwd
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.drivers.live.platforms.capability_probe import can_isolate_networks
 from weaklink.harness.executors.process_pool import preload_modules
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan

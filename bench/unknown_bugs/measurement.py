@@ -20,7 +20,7 @@ from msgspec import Struct
 from bench.findings.search import ROOT, FirstFailure, SearchRecord, get_commit
 from bench.unknown_bugs.bugs import FixedBug
 from weaklink.harness.base.exit_codes import EXIT_INTERRUPTED, EXIT_OK
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.results.run_directory import PLAN_FILE
 
 WEAKLINK = Path(sys.executable).with_name("weaklink")

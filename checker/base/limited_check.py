@@ -22,7 +22,7 @@ from weaklink.checker.interface import CheckResult, CheckStages, Detail
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import stable_exception_name
-from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.base.text import join_with_conjunction
 
 T = TypeVar("T")
 

@@ -28,6 +28,7 @@ from weaklink.checker.interface import (
 )
 from weaklink.checker.proof.findings import BaseFindingCode, Finding
 from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
@@ -427,7 +428,7 @@ def keys_suffix(first_key: Any, count: int) -> str:
     """
     if first_key is None or first_key is UNSET:
         return ""
-    others = f" and {formatting.pluralize(count - 1, 'other key')}" if count > 1 else ""
+    others = f" and {pluralize(count - 1, 'other key')}" if count > 1 else ""
     return f" (key {formatting.format_value(first_key)}{others})"
 
 

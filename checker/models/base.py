@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from typing import Any
 
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history import formatting
 
 UPDATE = 0
@@ -229,7 +230,7 @@ MODEL_MEMBERS = tuple(
 
 def format_elements(state: Iterable[Any]) -> str:
     """Format the first twelve elements of an unordered state."""
-    return formatting.join_truncated(map(formatting.format_value, sorted(state, key=repr)), 12)
+    return join_truncated(map(formatting.format_value, sorted(state, key=repr)), 12)
 
 
 class ModelWrapper(Model):

@@ -47,7 +47,8 @@ from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, sort_values
 from weaklink.checker.properties.queues import NO_ENQUEUES, explain_impossible_dequeue
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.history.formatting import format_value, pluralize
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, OK, Op
 from weaklink.harness.history.values import value_key

@@ -27,6 +27,7 @@ from weaklink.checker.properties.per_key_base import (
     require_distinct_names,
     serialize_op,
 )
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import format_key_name, value_key
@@ -281,7 +282,7 @@ def _explain_first_error(
         )
         message += f"; the read may have seen only one side of a transfer: {names}"
     if more:
-        message += f" (and {formatting.pluralize(more, 'more read')})"
+        message += f" (and {pluralize(more, 'more read')})"
 
     label, detail_field = ERROR_LABELS[error.type]
     rule = ConsistencyRule(

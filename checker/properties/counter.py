@@ -15,7 +15,7 @@ from weaklink.checker.properties.per_key_base import (
     KeyResult,
     parse_amount,
 )
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import Call, History
 
 MAX_SHOWN_ADDS = 5  # The last ones before a read that is too low.

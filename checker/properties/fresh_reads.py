@@ -23,7 +23,8 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, read_elements
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import format_value, pluralize
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 

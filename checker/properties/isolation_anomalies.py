@@ -40,6 +40,7 @@ from weaklink.checker.properties.per_key_base import (
     serialize_op,
     sort_values,
 )
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -324,7 +325,7 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
         f"write of {new} began"
     )
     write_name, latest_name, read_name = _name_calls(write, latest, read)
-    size = formatting.pluralize(len(read_elements(read)), "value")
+    size = pluralize(len(read_elements(read)), "value")
     edges = (
         make_edge(write, latest, "rt", f"{write_name} finished before {latest_name} began."),
         make_edge(latest, read, "wr", f"{read_name} returned {new}, which {latest_name} wrote."),

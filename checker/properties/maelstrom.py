@@ -21,7 +21,8 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, parse_amount
 from weaklink.checker.properties.sets import SetFullChecker
 from weaklink.harness.analysis.ledger import list_workload_calls
-from weaklink.harness.history.formatting import format_value, pluralize
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
 

@@ -27,6 +27,7 @@ from weaklink.checker.properties.per_key_base import (
     read_elements,
     sort_values,
 )
+from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
@@ -157,7 +158,7 @@ def _explain_duplicate(
     message += total_suffix(len(duplicated), "such values")
     # A single drain may return the value twice.
     earlier = [dequeue for dequeue in dequeues if dequeue is not dequeues[-1]]
-    values = formatting.join_truncated([formatting.format_value(value) for value in duplicated])
+    values = join_truncated([formatting.format_value(value) for value in duplicated])
     rule = ConsistencyRule(
         FindingCode.DUPLICATE_DELIVERY,
         "taken twice",
@@ -175,7 +176,7 @@ def _describe_surplus(
     return (
         f"Each enqueue allows one delivery, and at most {enqueue_count:,} can have put "
         f"{formatting.format_value(value)} into the queue in time. But it was delivered "
-        f"{len(dequeues):,} times, to {formatting.join_with_conjunction(names, 'and')}."
+        f"{len(dequeues):,} times, to {join_with_conjunction(names, 'and')}."
     )
 
 
@@ -196,7 +197,7 @@ def _find_loss_ambiguity(
     Either a drain got no response, or no client found the queue empty after `last_enqueue_time`,
     when the last enqueue was acknowledged. Returns None if the loss is certain.
     """
-    missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never left the queue"
+    missing = f"{pluralize(lost_count, 'acknowledged value')} never left the queue"
     if any(call.invoke.f == "drain" and call.is_indeterminate for call in calls):
         return FindingCode.AMBIGUOUS_HISTORY.finding(
             f"{missing}, but a drain operation that got no response may have removed the missing "

@@ -36,6 +36,7 @@ from weaklink.checker.properties.per_key_base import (
     sort_values,
 )
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.text import join_truncated, pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
@@ -338,7 +339,7 @@ def _explain_missed_elements(
         violation = replace(violation, message=message)
     read_name = name_calls(item.last_absent, item.first_known)[0]
     note = (
-        f"Clients tried to add {formatting.pluralize(len(attempted), 'element')} in the whole "
+        f"Clients tried to add {pluralize(len(attempted), 'element')} in the whole "
         f"history. {read_name} needs only those that were acknowledged or read before it began."
     )
     return replace(violation, notes=(*violation.notes, note))
@@ -361,7 +362,7 @@ def _explain_absent_value(
     )
     message += total_suffix(len(values), f"{rule.name}s: {_format_values(values)}")
     edges = make_missed_element_cycle(first_known, read, value)
-    size = formatting.pluralize(len(read_elements(read)), "element")
+    size = pluralize(len(read_elements(read)), "element")
     note = f"{name_calls(read, first_known)[0]} returned {size}, and {value} is not among them."
     fields = {"count": len(values)}
     return Violation(rule, message, read, (first_known,), edges, notes=[note], fields=fields)
@@ -388,4 +389,4 @@ def _explain_duplicate(calls: Sequence[Call], duplicates: Collection[Hashable]) 
 
 
 def _format_values(values: Iterable[Any]) -> str:
-    return formatting.join_truncated(map(formatting.format_value, sort_values(values)))
+    return join_truncated(map(formatting.format_value, sort_values(values)))

@@ -30,7 +30,7 @@ from msgspec import Struct
 
 from weaklink.checker.base.subset_sum import may_add_up
 from weaklink.checker.base.violation import name_calls
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import Call
 
 NEAR_DISTANCES = (1, 2, 3, 4)

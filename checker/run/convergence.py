@@ -15,6 +15,7 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.backlogs import find_backlog
 from weaklink.harness.analysis.replica_lag import is_delayed
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
@@ -296,7 +297,7 @@ def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node
     ]
     return (
         f"; {len(differences):,} of {len({**state_a, **state_b}):,} keys differ: "
-        f"{formatting.join_truncated(differences)}"
+        f"{join_truncated(differences)}"
     )
 
 

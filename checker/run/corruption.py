@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.gaps import Gap, GapCode
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.catalog import DataEffect

@@ -23,9 +23,9 @@ from weaklink.harness.analysis.fault_traffic import (
 )
 from weaklink.harness.analysis.ledger import LedgerEntry
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.clients.read_ops import READ_OPS, is_read
 from weaklink.harness.clients.served import PLAIN_READ_OPS
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.catalog import DataEffect, find_recorded_type

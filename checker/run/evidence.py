@@ -15,7 +15,7 @@ from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.run.thresholds import suggest_lower_thresholds
 from weaklink.harness.analysis.operation_counts import count_operations
-from weaklink.harness.history.formatting import pluralize, truncate_end
+from weaklink.harness.base.text import pluralize, truncate_end
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F

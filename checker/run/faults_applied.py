@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.analysis.operation_counts import count_operations
-from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.nemesis import catalog
 from weaklink.nemesis.actions import resolve_count

@@ -25,7 +25,7 @@ from weaklink.harness.analysis.outages import (
 from weaklink.harness.analysis.performance import MIN_REQUESTS, find_percentile
 from weaklink.harness.analysis.phases import IMPRECISION_REASON, PhasedRequests, split_into_phases
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.performance import LIMITS_CHECK, PerformanceLimit, RunPhase
 from weaklink.harness.interfaces.service_check import RunStage

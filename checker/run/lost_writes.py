@@ -29,6 +29,7 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.run.convergence import LAG_REMEDY
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
@@ -282,7 +283,7 @@ class _LossAllowance:
 
 
 def _describe_allowed_losses(ages: Sequence[LossAge], max_age: Nanos) -> str:
-    count = formatting.pluralize(len(ages), "acknowledged update")
+    count = pluralize(len(ages), "acknowledged update")
     oldest = format_duration(max(age.elapsed for age in ages))
     text = f"crashes lost {count}, up to {oldest} old"
     excused = [age for age in ages if age.elapsed > max_age]
@@ -296,7 +297,7 @@ def _describe_allowed_losses(ages: Sequence[LossAge], max_age: Nanos) -> str:
 
 def _describe_delays(ages: Sequence[LossAge]) -> str:
     names = sorted({f"`{name}`" for age in ages for name in age.delaying_faults})
-    faults = formatting.join_with_conjunction(names, "or")
+    faults = join_with_conjunction(names, "or")
     return f"the time in which {faults} may have delayed syncs"
 
 
@@ -358,8 +359,7 @@ def _mention_stale_reads(result: CheckResult, count: int) -> CheckResult:
     if not count or result.verdict != Verdict.VALID:
         return result
     statement = (
-        f"{formatting.pluralize(count, 'earlier read')} lacked acknowledged elements, which "
-        "this check allows"
+        f"{pluralize(count, 'earlier read')} lacked acknowledged elements, which this check allows"
     )
     return replace(result, data={**result.data, "stale_reads": count, "statement": statement})
 
@@ -517,7 +517,7 @@ def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
         value = formatting.format_value(element.value)
         return f"{value} (key {element.key})" if has_many_sets else value
 
-    text = formatting.join_truncated(map(format_element, ordered))
+    text = join_truncated(map(format_element, ordered))
     return (
         text if acked_at < 0 else f"{text}, the first acknowledged at {format_duration(acked_at)}"
     )

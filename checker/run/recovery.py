@@ -22,9 +22,10 @@ from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_led
 from weaklink.harness.analysis.outages import find_failure_series
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import Outcome, is_local, may_block
-from weaklink.harness.history.formatting import format_value, join_with_conjunction
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,

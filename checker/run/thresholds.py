@@ -21,13 +21,13 @@ from weaklink.checker.interface import (
 )
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.analysis.ledger import get_ledger, list_workload_calls
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.clients.served import (
     PLAIN_READ_OPS,
     WRITING_TXN,
     classify_operation,
     is_read_micro_op,
 )
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.service_check import RunStage

@@ -83,6 +83,7 @@ from weaklink.checker.transactions.solver import (
 )
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
@@ -387,7 +388,7 @@ class TransactionChecker(StagedChecker):
         is_session_pass = verdict == Verdict.VALID and txns.is_plain and is_session_level
         is_untested = is_session_pass and _has_only_stationary_sessions(txns.history)
         if verdict == Verdict.VALID and data.get("unchecked_reads"):
-            reads = formatting.pluralize(data["unchecked_reads"], "read")
+            reads = pluralize(data["unchecked_reads"], "read")
             data["statement"] += f"; left out {reads} of an absent key with several explanations"
         if verdict == Verdict.UNKNOWN:
             causes = (results[level].cause for level in requested)
@@ -782,7 +783,7 @@ def _summarize_levels(
             verdicts, {level: names[level] for level in requested}, strongest
         )
     elif is_plain:
-        statement = formatting.join_with_conjunction([names[level] for level in requested], "and")
+        statement = join_with_conjunction([names[level] for level in requested], "and")
         if verdicts[STRICT_SERIALIZABLE] == Verdict.INVALID:
             statement += ", but not linearizable"
     else:

@@ -17,7 +17,8 @@ from weaklink.checker.transactions.cycle_proof import ProofStep
 from weaklink.checker.transactions.micro_ops import INITIAL_WRITER, TransactionTable
 from weaklink.checker.transactions.reads_from import ReadAnomaly
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import format_value, join_with_conjunction
+from weaklink.harness.base.text import join_with_conjunction
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import abbreviate_value
 from weaklink.harness.history.values import value_key

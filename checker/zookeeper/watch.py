@@ -65,7 +65,8 @@ from weaklink.checker.zookeeper.watch_rules import (
     watch_target,
 )
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.history.formatting import format_zxid, pluralize
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import WATCH, Op
 
 NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # A read that failed with these set no watch.

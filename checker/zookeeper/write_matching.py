@@ -32,6 +32,7 @@ from weaklink.checker.zookeeper.request import (
 )
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import create_flags, list_sub_ops
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
@@ -174,7 +175,7 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
         first, second = _format_conflicting_entries(entry_a, entry_b)
         message = (
             f"at log index {entry_a.index}, {node_a} holds {first}, but {node_b} holds {second}; "
-            f"the logs differ in {formatting.pluralize(len(log.conflicts), 'place')}"
+            f"the logs differ in {pluralize(len(log.conflicts), 'place')}"
         )
         notes = [
             f"Both servers had committed entry {entry_a.index}, so their copies must be equal. "

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.ledger import LedgerEntry, find_stragglers, get_ledger
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.clients.served import Outcome, may_block
-from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.catalog import MAINTENANCE

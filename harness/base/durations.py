@@ -102,3 +102,13 @@ def parse_duration_option(flag: str, text: str) -> Nanos:
         return parse_duration_flag(text)
     except ValueError as error:
         raise UserError(f"{flag}: {error}") from None
+
+
+def format_time(time: Nanos) -> str:
+    """Format a time in seconds, as in "12.310 s". Times below 1 ms use a smaller unit."""
+    return format_duration(time) if abs(time) < MS else f"{time / SECOND:.3f} s"
+
+
+def format_precise_time(time: Nanos) -> str:
+    """Format a time with a unit that suits its magnitude: "66.36 ms", "12.310 s"."""
+    return format_duration(time) if time < SECOND else format_time(time)

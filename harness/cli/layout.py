@@ -12,8 +12,8 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
     STATUS_LABELS,
 )
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import pluralize
 
 STATUS_COLORS = {
     EXIT_OK: "green",

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from weaklink.harness.base.exit_codes import EXIT_OK, STATUS_LABELS
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.cli.layout import (
     STATUS_COLORS,
     format_block,
@@ -13,7 +14,6 @@ from weaklink.harness.cli.layout import (
     format_status_line,
 )
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.publishing.matrices import MatrixResult
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.results.matrix_record import CSV_FILE, PAGE_FILE, PLOT_FILE, MatrixRun

@@ -13,7 +13,7 @@ from msgspec import ValidationError, convert
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage

@@ -57,8 +57,8 @@ class ReportedCommand(CommandWithExamples):
 
         from hashlib import sha256
 
+        from weaklink.harness.base.text import join_truncated
         from weaklink.harness.executors.execution import parse_shard
-        from weaklink.harness.history.formatting import join_truncated
         from weaklink.harness.publishing.reports import track_shard
         from weaklink.harness.results.job_status import ShardedCommand
 

@@ -20,6 +20,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.log import is_quiet, is_verbose
+from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.cli.layout import (
     STATUS_COLORS,
@@ -32,7 +33,6 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts

@@ -17,7 +17,7 @@ import msgspec
 
 from weaklink.harness.base.errors import PlanWarning, format_user_code_location, truncate_middle
 from weaklink.harness.base.log import escape_workflow_commands, is_quiet
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.base.text import strip_control_chars
 
 HISTORY_LENGTH = 1000
 

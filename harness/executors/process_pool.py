@@ -27,8 +27,8 @@ from weaklink.harness.base.log import (
     set_quiet,
 )
 from weaklink.harness.base.project_imports import make_import_variables
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
-from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 
 T = TypeVar("T")

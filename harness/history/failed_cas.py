@@ -14,7 +14,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, error_code
 

@@ -1,4 +1,4 @@
-"""Format operations, values, counts and times for the terminal, plots and pages.
+"""Format operations and their values for the terminal, plots and pages.
 
 Sentences and plot labels are both derived from the result of `describe_call`. To support a new kind
 of operation, change only `_describe_request` and `_describe_outcome`.
@@ -7,13 +7,20 @@ of operation, change only `_describe_request` and `_describe_outcome`.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
+from weaklink.harness.base.durations import Nanos, format_duration, format_precise_time
+from weaklink.harness.base.text import (
+    join_truncated,
+    pluralize,
+    sanitize_line,
+    strip_control_chars,
+    truncate_end,
+)
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import FrozenMap, to_json_data
@@ -389,11 +396,6 @@ def format_op_error(item: Any, max_width: int) -> str:
     )
 
 
-def truncate_end(text: str, max_width: int) -> str:
-    """Shorten a string to `max_width` characters by replacing its end with "..."."""
-    return text if len(text) <= max_width else text[: max_width - 3] + "..."
-
-
 def format_zxid(zxid: int | None) -> str:
     """Format a ZooKeeper transaction ID as "epoch:counter", or None as "?".
 
@@ -402,57 +404,6 @@ def format_zxid(zxid: int | None) -> str:
     if zxid is None:
         return "?"
     return f"{zxid >> 32}:{zxid & 0xFFFFFFFF}" if zxid >> 32 else str(zxid)
-
-
-def pluralize(count: int, noun: str) -> str:
-    """Format a count with its noun: "1 run", "1,277 operations"."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
-def join_truncated(texts: Iterable[str], max_items: int = 3) -> str:
-    """Join the first `max_items` strings, and count the rest: "a, b, c and 2 more"."""
-    texts = list(texts)
-    return ", ".join(texts[:max_items]) + (
-        f" and {len(texts) - max_items:,} more" if len(texts) > max_items else ""
-    )
-
-
-def join_with_conjunction(texts: Sequence[str], conjunction: str) -> str:
-    """Join strings with commas, and with a conjunction before the last: "1, 2 or 3"."""
-    return f" {conjunction} ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
-
-
-def sanitize_line(text: str) -> str:
-    """Collapse whitespace to single spaces, and replace characters unsafe in XML or a terminal."""
-    return strip_control_chars(" ".join(text.split()))
-
-
-def strip_control_chars(text: str) -> str:
-    r"""Replace unprintable characters, such as escapes and bidirectional overrides.
-
-    Newlines and tabs are kept.
-
-    >>> strip_control_chars("a\x1b[31m\n\tb\u202ec\rd"), sanitize_line("a\x00b\nc")
-    ('a�[31m\n\tb�c d', 'a�b c')
-    """
-    return text if text.isprintable() else "".join(map(_replace_control_char, text))
-
-
-def _replace_control_char(char: str) -> str:
-    """Return a printable character, newline or tab as is, and a safe substitute otherwise."""
-    if char.isprintable() or char in "\n\t":
-        return char
-    return " " if char.isspace() else "\N{REPLACEMENT CHARACTER}"
-
-
-def format_time(time: Nanos) -> str:
-    """Format a time in seconds, as in "12.310 s". Times below 1 ms use a smaller unit."""
-    return format_duration(time) if abs(time) < MS else f"{time / SECOND:.3f} s"
-
-
-def format_precise_time(time: Nanos) -> str:
-    """Format a time with a unit that suits its magnitude: "66.36 ms", "12.310 s"."""
-    return format_duration(time) if time < SECOND else format_time(time)
 
 
 def format_call_interval(call: Call) -> str:

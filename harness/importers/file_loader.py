@@ -20,7 +20,7 @@ from msgspec.structs import astuple
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import HistoryError, SourceLocation, UserError, suggest_spelling
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history.history import (
     History,
     is_large_file,

@@ -26,9 +26,9 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.project_imports import make_import_variables
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.clients.services import AuxiliarySystem
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
-from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interactive.protocol import (
     START_CALL_ID,

@@ -11,7 +11,7 @@ from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.base.safe_paths import relative_to_cwd
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import list_top_level_keys
 

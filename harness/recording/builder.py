@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import (
     CompactWal,

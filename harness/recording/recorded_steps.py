@@ -12,7 +12,8 @@ from typing import Any, get_args
 from msgspec import Struct, structs
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import describe_call, describe_invocation, pluralize
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import describe_call, describe_invocation
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import (

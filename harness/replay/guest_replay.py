@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.base.log import log_warning
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.drivers.vm.guest_output import GuestOutput
 from weaklink.harness.drivers.vm.guest_run import read_variables
 from weaklink.harness.drivers.vm.inputs import RecordedFiles
@@ -29,7 +30,6 @@ from weaklink.harness.drivers.vm.recording import (
     describe_host_cpu,
     load_recording,
 )
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.interfaces.driver import StatusCallback
 from weaklink.harness.plan.schema import Plan

@@ -12,9 +12,10 @@ from contextlib import ExitStack, suppress
 import msgspec
 from msgspec import Struct
 
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos, format_time
 from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
 from weaklink.harness.base.project_imports import make_import_variables
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.drivers.vm.guest_output import GuestOutput
 from weaklink.harness.drivers.vm.guest_run import read_variables
 from weaklink.harness.drivers.vm.inputs import FileInput, RecordedFiles
@@ -25,7 +26,6 @@ from weaklink.harness.drivers.vm.session import messages
 from weaklink.harness.drivers.vm.session.console import SessionConsole
 from weaklink.harness.drivers.vm.session.files import SessionFiles
 from weaklink.harness.drivers.vm.session.processes import NODE_LOG_FILE
-from weaklink.harness.history.formatting import format_time, join_truncated
 from weaklink.harness.history.history import Call, History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.values import values_equal

@@ -14,6 +14,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import STATUS_LABELS
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.drivers.vm.inputs import is_changed_on_host
 from weaklink.harness.drivers.vm.kernel_cache import find_kernel
@@ -23,7 +24,6 @@ from weaklink.harness.drivers.vm.recording import (
     compute_kernel_digest,
     load_recording,
 )
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.replay.bundle import Bundle, creating_bundle, make_bundle_error, write_bundle
 from weaklink.harness.report.text.failure_report import replace_reproduce_command

@@ -8,9 +8,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
-from weaklink.harness.base.durations import MS, Nanos, parse_duration_flag
+from weaklink.harness.base.durations import MS, Nanos, format_time, parse_duration_flag
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.history.formatting import format_time
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.results.run_result import CheckOutcome, primary_failures
 

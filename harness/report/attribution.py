@@ -20,7 +20,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan

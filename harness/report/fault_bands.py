@@ -8,7 +8,8 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import format_unquoted, sanitize_line
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F
 from weaklink.nemesis.catalog import MEMBERSHIP

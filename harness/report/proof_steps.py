@@ -10,15 +10,13 @@ from msgspec import UNSET, Struct
 
 from weaklink.checker.interface import Anomaly, DependencyEdge, name_operations
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.history.formatting import (
     READ_OPS,
     format_call_label,
     format_route,
     format_unquoted,
     format_value,
-    join_truncated,
-    pluralize,
-    sanitize_line,
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op

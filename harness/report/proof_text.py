@@ -7,11 +7,8 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from weaklink.checker.interface import CONFLICT, Anomaly, ProofStatement
-from weaklink.harness.history.formatting import (
-    format_call_label,
-    join_with_conjunction,
-    sanitize_line,
-)
+from weaklink.harness.base.text import join_with_conjunction, sanitize_line
+from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO, OK

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from weaklink.harness.history.formatting import format_time, strip_control_chars
+from weaklink.harness.base.durations import format_time
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.report.text.markdown import (
     escape_markdown,
     format_code_block,

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.results.campaign_stats import PlanFileTally, RunTally
 from weaklink.harness.results.fix_tracker import FixTracker
 

@@ -25,7 +25,7 @@ from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.migration import (
     FORMAT_VERSION,

@@ -26,7 +26,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.file_names import UNFINISHED_SUFFIX
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.results.campaign_stats import (
     SESSION_ID_FILE,
     TALLIES_DIRECTORY,

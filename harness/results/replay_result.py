@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.package_codes import SavedCode
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 
 MAX_EXCERPT_CHARS = 200
 

@@ -30,7 +30,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.machine.installer.spec import InstalledPackage

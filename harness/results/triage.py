@@ -18,7 +18,7 @@ from weaklink.harness.analysis.antithesis_assertions import find_uncovered_asser
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.acceptance_history import AcceptanceStatus, track_acceptances

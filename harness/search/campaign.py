@@ -23,13 +23,13 @@ from weaklink.harness.base.errors import InfrastructureError, UserError, Weaklin
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.check.accepted_failures import (
     list_all_signatures,
     list_new_signatures,
     list_violation_signatures,
 )
 from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan

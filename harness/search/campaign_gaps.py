@@ -11,9 +11,9 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.system import is_import_path

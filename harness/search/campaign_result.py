@@ -13,7 +13,7 @@ from weaklink.harness.analysis.event_coverage import EventCoverage
 from weaklink.harness.analysis.recovery_times import RecoveryTimes
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.publishing.matrices import MatrixResult
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature

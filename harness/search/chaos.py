@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import plan_loader
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.results.run_result import RunResult

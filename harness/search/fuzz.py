@@ -14,8 +14,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.fatal_signals import may_be_refusal
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.options import OptionCode
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.build.plan_builder import PlanBuilder, is_runnable
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -16,7 +17,6 @@ from weaklink.harness.build.safe_settings import (
     find_safe_settings,
 )
 from weaklink.harness.build.workload_support import list_runnable_workloads
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.guarantees import SettingRange
 from weaklink.harness.interfaces.system import all_node_ids

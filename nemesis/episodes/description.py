@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.episodes.visits import group_episodes, list_visits

@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.grudges import describe_grudge
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.system import System
 from weaklink.nemesis.actions import CLIENTS, QUORUM_SAFE, TRIGGER_NODE, resolve_count
 from weaklink.nemesis.faults import clock, disk, membership, network, process, rolling_restart

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import format_value, join_truncated
+from weaklink.harness.base.text import join_truncated
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, OP_TYPES
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals, nemesis_events

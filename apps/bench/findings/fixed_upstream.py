@@ -44,10 +44,10 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory
 from weaklink.harness.executors.execution import run_catching_errors
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.search.random_plans import generate_plan

@@ -22,7 +22,7 @@ from weaklink.apps.checkpoints.store import STORE_PREFIX
 from weaklink.apps.compose.containers import engine
 from weaklink.apps.compose.containers.cleanup import remove_project
 from weaklink.apps.compose.containers.engine_address import find_engine_address
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 
 FIRST_HELPER_TIMEOUT_S = 600  # A project that is this new may be about to start its first helper.
 _PROJECT_NAME = re.compile(rf"weaklink-[0-9a-f]{{12}}|{STORE_PREFIX}\w+")

@@ -14,7 +14,7 @@ from weaklink.apps.services.operation_report import (
 )
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.run.evidence import EvidenceChecker
-from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Thresholds

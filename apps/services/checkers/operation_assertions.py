@@ -32,9 +32,9 @@ from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.findings import BaseFindingCode, Finding
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.clients.served import classify_outcome
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes

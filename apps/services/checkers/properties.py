@@ -47,8 +47,8 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation, result_f
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.clients.requests import RequestKind
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.results.signature import normalize_message, normalize_summary
 from weaklink.nemesis.recorded.intervals import (

@@ -19,7 +19,7 @@ from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.recovery import MORE_REQUESTS_REMEDY
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
 
 

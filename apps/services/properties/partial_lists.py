@@ -17,7 +17,7 @@ from weaklink.apps.services.properties.assessment import (
 from weaklink.apps.services.properties.query_types import ListOutline
 from weaklink.apps.services.properties.result_shapes import show_value
 from weaklink.apps.services.properties.syntax import Emptiness, Occurrence, QueryProperty
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 
 COMMON_PAGE_SIZES = (10, 20, 25, 30, 50, 100, 200, 250, 500, 1000)
 _MAX_SHOWN_MEMBERS = 3

@@ -8,8 +8,8 @@ from collections.abc import Hashable, Sequence
 from decimal import Decimal
 from typing import Any
 
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.history.formatting import join_truncated
 
 MAX_LISTED_VALUES = 5
 # An exponent needs a sign, so that a hexadecimal id such as 68312e65 is not a numeral.

@@ -37,12 +37,8 @@ from weaklink.apps.services.report.sequence_format import (
 from weaklink.apps.services.stubs.calls import StubCall, decode_stub_call
 from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import (
-    format_op_error,
-    format_value,
-    sanitize_line,
-    truncate_end,
-)
+from weaklink.harness.base.text import sanitize_line, truncate_end
+from weaklink.harness.history.formatting import format_op_error, format_value
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.results.node_logs import LogLine
 from weaklink.nemesis.actions import CLIENTS

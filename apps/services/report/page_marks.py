@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from weaklink.apps.intercept.request_faults import find_affected_requests
 from weaklink.apps.intercept.steps import find_step_events
 from weaklink.apps.services.stubs.calls import decode_stub_call
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.report.page.node_periods import get_service_name
 from weaklink.harness.report.page.page_data import PageMark

@@ -11,7 +11,8 @@ from weaklink.apps.services.report.sequence_format import (
     SequenceStep,
     SequenceStepKind,
 )
-from weaklink.harness.history.formatting import format_time, pluralize, sanitize_line
+from weaklink.harness.base.durations import format_time
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import DASHES, Area, ShapeStyle

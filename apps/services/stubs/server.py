@@ -36,11 +36,11 @@ from weaklink.apps.services.stubs.calls import (
 from weaklink.apps.services.stubs.connection import StubConnection
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.text import join_truncated, pluralize
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.host import KILLED, STOPPED
 from weaklink.harness.drivers.live.processes.control_channel import ControlChannel
-from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis.runtime.triggers import TriggerSet

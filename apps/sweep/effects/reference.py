@@ -39,7 +39,7 @@ from weaklink.apps.sweep.effects.records import (
     describe_count,
     split_words,
 )
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 
 FeatureCounts: TypeAlias = Mapping[EffectFeature, int]
 _DELTA_DIGITS = 6  # Floating-point columns add rounding errors below this.

@@ -25,7 +25,7 @@ from weaklink.apps.sweep.session_spec import (
     find_scenario_records,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.formatting import join_truncated, truncate_end
+from weaklink.harness.base.text import join_truncated, truncate_end
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 

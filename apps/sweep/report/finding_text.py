@@ -11,7 +11,7 @@ from weaklink.apps.sweep.effects.harm import describe_harm, describe_retry
 from weaklink.apps.sweep.effects.records import ChangeKind, Deviation
 from weaklink.apps.sweep.report.case_view import format_watch
 from weaklink.apps.sweep.session_spec import RequestSummary, SweepFinding
-from weaklink.harness.history.formatting import pluralize, sanitize_line, truncate_end
+from weaklink.harness.base.text import pluralize, sanitize_line, truncate_end
 from weaklink.harness.results.campaign_stats import REVIEW_REASON
 
 UNDER_LOAD = "Under the whole workload"

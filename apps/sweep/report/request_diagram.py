@@ -20,7 +20,7 @@ from weaklink.apps.intercept.steps import (
     StepKind,
 )
 from weaklink.apps.sweep.session_spec import RequestObservation
-from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.harness.base.text import join_truncated, pluralize
 from weaklink.nemesis.actions import CLIENTS
 
 MIN_REPEATS = 3  # A step that occurs twice may be the bug, so both occurrences are drawn.

@@ -17,7 +17,7 @@ from weaklink.apps.sweep.report.extension import TEMPLATES_DIR
 from weaklink.apps.sweep.session_spec import RequestSummary, ServiceCoverage, SweepFinding
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.text.junit import JUnitTest, make_gap_test
 from weaklink.harness.results.run_result import RunResult

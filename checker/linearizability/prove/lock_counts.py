@@ -21,7 +21,7 @@ from weaklink.checker.linearizability.prove.messages.phrases import HeadlineCont
 from weaklink.checker.models import lock
 from weaklink.checker.models.base import Model
 from weaklink.checker.proof.findings import FindingCode
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 
 _COUNTED_MODELS = (
     lock.MutexModel,

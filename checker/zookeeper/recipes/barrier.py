@@ -48,8 +48,8 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.interface import CheckBudget, CheckResult, ClientPeriod, Verdict
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes.lock_progress import find_exempt_spans
-from weaklink.harness.base.durations import format_duration, parse_duration
-from weaklink.harness.history.formatting import format_time, format_zxid
+from weaklink.harness.base.durations import format_duration, format_time, parse_duration
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 

@@ -57,6 +57,7 @@ from weaklink.checker.zookeeper.recipes.tenures import (
     group_by_lock,
     parse_tenures,
 )
+from weaklink.harness.base.durations import format_time
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
@@ -417,7 +418,7 @@ def explain_lost_session(
         proof.events.append(end)
         proof.notes.append(
             f"Each turn lasts only as long as the client's session, which the servers end if the "
-            f"client is silent for too long. At {formatting.format_time(end.time)}, "
+            f"client is silent for too long. At {format_time(end.time)}, "
             f"{format_process(write)} learned that its session had {end.value}."
         )
     return proof.build(rule, message, client_periods=pauses)

@@ -27,8 +27,7 @@ from weaklink.checker.zookeeper.recipes.tenures import (
     RecipeVocabulary,
     parse_tenures,
 )
-from weaklink.harness.base.durations import Nanos, format_duration, parse_duration
-from weaklink.harness.history import formatting
+from weaklink.harness.base.durations import Nanos, format_duration, format_time, parse_duration
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.history.values import value_key, values_equal
@@ -114,8 +113,7 @@ class LockProgressChecker:
         ]
         proof = ProofBuilder(waiter, max(releases, key=completion_order, default=None))
         proof.notes.append(
-            f"No client {self._vocab.held_phrase} from {formatting.format_time(start)} to "
-            f"{formatting.format_time(end)}."
+            f"No client {self._vocab.held_phrase} from {format_time(start)} to {format_time(end)}."
         )
         proof.notes.append(
             f"All that time, no fault was active, and {proof.name(waiter)} or a later request was "

@@ -8,9 +8,9 @@ from string import digits
 from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.options import convert_options, options_type
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, format_hosts

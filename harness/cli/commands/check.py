@@ -36,6 +36,7 @@ from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE, combine_exit_codes
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.sizes import parse_size
+from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.check.history_check import (
     ETCD_MODEL,
     LIMIT_HINTS,
@@ -56,12 +57,7 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.history.formatting import (
-    format_value,
-    pluralize,
-    sanitize_line,
-    strip_control_chars,
-)
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.importers.column_mapping import ColumnMapping
 
 DEFAULT_MEMORY_LIMIT = "1GB"

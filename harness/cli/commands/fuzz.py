@@ -14,12 +14,12 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.log import is_verbose
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.text import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.results.repro_command import executable_name, format_accept_command
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import NOT_RUN, TriageReport

@@ -10,11 +10,11 @@ from textwrap import indent, wrap
 from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.log import is_verbose
+from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.describe.component_names import list_component_names
 from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.plan.lookup import list_plan_directories, list_plans_in, plan_search_roots
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.overrides import PlanOverrides

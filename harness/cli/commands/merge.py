@@ -7,9 +7,9 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.publishing.merging import merge_jobs
 from weaklink.harness.results.results_export import export_results
 from weaklink.harness.results.triage import ACTIVE_STATES

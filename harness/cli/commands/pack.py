@@ -12,9 +12,9 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.sizes import format_size
+from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.cli.layout import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
 from weaklink.harness.replay.bundle import FILES_PREFIX, RUN_PREFIX, Bundle, is_bundle_file
 from weaklink.harness.replay.packing import pack_run
 from weaklink.harness.results.lookup import find_run_directory

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_OK, STATUS_LABELS, combine_exit_codes
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.cli import summary
@@ -23,7 +24,6 @@ from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.executors.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.executors.execution import LOCAL_EXECUTOR, ExecutorConfig
 from weaklink.harness.executors.subprocess_run import run_in_user_namespace
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.overrides import PlanOverrides

@@ -7,9 +7,9 @@ from pathlib import Path
 from weaklink.harness.base.durations import format_duration, parse_duration_option
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.results.lookup import find_run_directory
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
 from weaklink.harness.search.shrink.saved_run import (

@@ -9,6 +9,7 @@ from dataclasses import asdict
 
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.exit_codes import combine_exit_codes
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import plan_loader
 from weaklink.harness.cli.layout import (
     format_block,
@@ -18,7 +19,6 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.executors.subprocess_run import run_in_user_namespace
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan

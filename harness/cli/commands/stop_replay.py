@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_time
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.cli.progress import show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.history.formatting import describe_call, format_time
+from weaklink.harness.history.formatting import describe_call
 from weaklink.harness.replay.guest_replay import open_recorded_run
 from weaklink.harness.replay.guest_stop import StoppedReplay, stop_recorded_run
 

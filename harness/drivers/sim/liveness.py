@@ -13,10 +13,10 @@ from msgspec import Struct
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.clients.served import Outcome, classify_operation, classify_outcome
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
-from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
 from weaklink.harness.interfaces.liveness import ClusterHealth, LivenessRule

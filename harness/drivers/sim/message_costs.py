@@ -11,7 +11,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.suggestions import find_suggestion
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.state_machine import Message

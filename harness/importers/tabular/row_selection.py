@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from itertools import compress
 
-from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.importers.tabular.mapped_table import MappedTable
 
 

@@ -10,8 +10,8 @@ from msgspec import UNSET, Struct, json
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.base.text import truncate_end
 from weaklink.harness.clients.stored_values import decode_stored_value
-from weaklink.harness.history.formatting import truncate_end
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK, Op
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import UNSET, Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.formatting import truncate_end
+from weaklink.harness.base.text import truncate_end
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
 from weaklink.harness.interactive.shell.client_commands import CommandSet

@@ -11,7 +11,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.input_limits import MAX_YAML_BYTES
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.plan.schema import Plan, dump_plan
 
 FORMAT_VERSION = 2

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from weaklink.harness.analysis.performance import ClientLimit, ForwardingFigures
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.clients.read_ops import READ_OPS
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix.figures import (
     PERCENTILES,

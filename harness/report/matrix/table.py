@@ -18,7 +18,7 @@ from weaklink.harness.base.exit_codes import (
     combine_exit_codes,
 )
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.history.formatting import join_truncated, pluralize, sanitize_line
+from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.interfaces.performance import RunPhase
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure

@@ -14,7 +14,8 @@ from weaklink.checker.interface import (
     format_log_excerpts,
 )
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.recording.focus import find_stuck_time
 from weaklink.harness.report.edge_kinds import get_edge_kind

@@ -29,7 +29,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
 )
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable

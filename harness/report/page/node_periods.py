@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.history.formatting import format_unquoted, sanitize_line
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events, unavailable_nodes

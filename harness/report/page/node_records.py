@@ -10,7 +10,8 @@ from msgspec import Struct
 
 from weaklink.checker.interface import Anomaly
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.history.formatting import format_unquoted, sanitize_line
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call
 from weaklink.harness.recording.message_log import MESSAGES_FILE, LoggedMessage, read_messages
 from weaklink.harness.recording.recording import (

@@ -18,14 +18,13 @@ from msgspec.structs import replace
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.extensions import ExtensionPoint
+from weaklink.harness.base.text import sanitize_line, truncate_end
 from weaklink.harness.history.formatting import (
     CallDescription,
     describe_call,
     format_client,
     format_op_error,
     format_unquoted,
-    sanitize_line,
-    truncate_end,
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op

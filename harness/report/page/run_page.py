@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell

@@ -13,14 +13,9 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.interface import Anomaly, QuotedLogEntry
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import (
-    format_client,
-    format_precise_time,
-    format_unquoted,
-    pluralize,
-    sanitize_line,
-)
+from weaklink.harness.base.durations import Nanos, format_precise_time
+from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.history.formatting import format_client, format_unquoted
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
 from weaklink.harness.report import fault_bands

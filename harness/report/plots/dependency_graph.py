@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from weaklink.checker.interface import DependencyEdge
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.harness.report.plots.fonts import Font

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.report.fault_bands import merge_bands
 from weaklink.harness.report.palette import MUTED_COLOR, get_fault_color
 from weaklink.harness.report.plots.fonts import Font

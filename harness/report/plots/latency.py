@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_impacts
 from weaklink.harness.base.durations import MS, Nanos, format_duration
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.fault_bands import find_activity_end
 from weaklink.harness.report.palette import OUTCOME_COLORS, OUTCOME_LABELS

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.plan.matrix_options import ALL_OPERATIONS, MatrixFigure
 from weaklink.harness.report.matrix.figures import PERCENTILES, FigureColumn, format_number
 from weaklink.harness.report.matrix.table import MatrixRow, MatrixTable

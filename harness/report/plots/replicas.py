@@ -8,12 +8,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.formatting import (
-    flatten_state,
-    format_value,
-    pluralize,
-    sanitize_line,
-)
+from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.history.formatting import flatten_state, format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.values import value_key

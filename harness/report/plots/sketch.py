@@ -13,7 +13,7 @@ from pathlib import Path
 
 from markupsafe import Markup
 
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import (
     Area,

@@ -6,8 +6,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from weaklink.checker.interface import Anomaly
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import format_client, format_time, pluralize, sanitize_line
+from weaklink.harness.base.durations import Nanos, format_time
+from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.history.formatting import format_client
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
 from weaklink.harness.report.fault_bands import find_activity_end

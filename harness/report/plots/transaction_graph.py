@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from markupsafe import Markup
 
 from weaklink.checker.interface import CONFLICT, Anomaly
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR

@@ -20,7 +20,8 @@ from math import inf
 from msgspec import Struct
 
 from weaklink.checker.interface import CONFLICT, Anomaly, ProofStatement
-from weaklink.harness.history.formatting import format_route, sanitize_line
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_route
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.micro_op_text import MarkedText, format_micro_op, list_micro_ops
 from weaklink.harness.history.op import FAIL, INFO

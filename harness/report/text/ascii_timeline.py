@@ -9,13 +9,12 @@ import msgspec
 from msgspec import UNSET, Struct
 
 from weaklink.checker.interface import OTHER_VALUE, Anomaly, CheckResult
+from weaklink.harness.base.text import join_with_conjunction, sanitize_line
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
     format_route,
     format_unquoted,
-    join_with_conjunction,
-    sanitize_line,
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op

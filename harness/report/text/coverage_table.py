@@ -12,7 +12,7 @@ from weaklink.harness.analysis.fault_traffic import (
     find_main_periods,
     merge_fault_periods,
 )
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_evidence import Coverage, CoverageRow, FaultCount

@@ -19,7 +19,7 @@ from weaklink.harness.analysis.operation_counts import OperationCounts, count_op
 from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
+from weaklink.harness.base.text import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names

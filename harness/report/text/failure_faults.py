@@ -11,13 +11,8 @@ from msgspec import Struct
 
 from weaklink.checker.interface import Anomaly, CheckResult, LogExcerpt, Verdict
 from weaklink.checker.proof.findings import Finding
-from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.history.formatting import (
-    format_time,
-    join_with_conjunction,
-    pluralize,
-    sanitize_line,
-)
+from weaklink.harness.base.durations import Nanos, format_duration, format_time
+from weaklink.harness.base.text import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.report.swimlanes import index_calls

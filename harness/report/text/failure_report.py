@@ -18,20 +18,17 @@ from msgspec.structs import asdict, replace
 
 from weaklink.checker.interface import Anomaly, Verdict, format_log_excerpts
 from weaklink.checker.proof.findings import Finding
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos, format_time
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
     format_client,
     format_op_error,
-    format_time,
     format_unquoted,
-    pluralize,
-    sanitize_line,
-    strip_control_chars,
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH

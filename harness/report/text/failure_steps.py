@@ -7,8 +7,7 @@ from itertools import groupby
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import format_time
+from weaklink.harness.base.durations import Nanos, format_time
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.recording.recorded_steps import truncate_list
 from weaklink.harness.recording.recording import MessageOutcome, MessageRecord, Recording

@@ -8,8 +8,9 @@ from typing import Any
 import msgspec
 
 from weaklink.harness.analysis.outages import find_fault_impacts
-from weaklink.harness.base.durations import MS, format_duration
-from weaklink.harness.history.formatting import format_time, format_unquoted, sanitize_line
+from weaklink.harness.base.durations import MS, format_duration, format_time
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import History
 from weaklink.harness.report.palette import get_fault_color
 from weaklink.harness.results.run_result import CheckOutcome

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.report.page.index_page import format_triage_title
 from weaklink.harness.report.text import failure_report
 from weaklink.harness.report.text.evidence import describe_gap_counts

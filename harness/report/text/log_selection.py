@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.results.node_logs import LogLine
 
 MAX_LINES_BEFORE = 18

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from weaklink.harness.history.formatting import sanitize_line, strip_control_chars
+from weaklink.harness.base.text import sanitize_line, strip_control_chars
 
 _MARKUP_PATTERN = re.compile(
     r"(?P<code>(?<!`)`[^`\\]+`(?!`))|[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]"

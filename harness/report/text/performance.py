@@ -16,7 +16,7 @@ from weaklink.harness.analysis.performance import (
 )
 from weaklink.harness.analysis.phases import IMPRECISION_REASON
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.interfaces.performance import NodeActivity, RunPhase
 from weaklink.harness.report.text.evidence import MAX_BRIEF_OPERATIONS
 

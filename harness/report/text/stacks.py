@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.crash_log_parser import DUMP_PROCESS
-from weaklink.harness.history.formatting import pluralize, strip_control_chars
+from weaklink.harness.base.text import pluralize, strip_control_chars
 from weaklink.harness.results.node_logs import LogLine
 
 MAX_NODES = 3

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import Anomaly, Verdict
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import format_unquoted, sanitize_line
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.report.text.warnings import (
     INVARIANTS_CHECK,
     NODE_REPORT_CHECKS,
@@ -28,9 +29,6 @@ from weaklink.harness.results.run_result import (
     describe_outcome,
     format_headline,
 )
-
-if TYPE_CHECKING:
-    pass
 
 # Checks of the run itself. The summary mentions them only if their verdict is unexpected.
 AUXILIARY_CHECKS = (

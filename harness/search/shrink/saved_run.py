@@ -21,6 +21,7 @@ from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import build
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.build.libraries import prepare_dependencies
@@ -29,7 +30,6 @@ from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDir
 from weaklink.harness.executors.execution import as_run_result, run_catching_errors
 from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.migration import dump_saved_plan

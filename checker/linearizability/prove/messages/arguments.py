@@ -18,13 +18,8 @@ from weaklink.checker.linearizability.prove.objects import counters_and_lists, q
 from weaklink.checker.models.base import READ_OPS, UNKNOWN
 from weaklink.checker.models.register import get_version, is_pair
 from weaklink.checker.proof.findings import FindingCode
-from weaklink.harness.history.formatting import (
-    REMOVAL_OPS,
-    format_value,
-    join_truncated,
-    join_with_conjunction,
-    pluralize,
-)
+from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
+from weaklink.harness.history.formatting import REMOVAL_OPS, format_value
 from weaklink.harness.history.values import value_key, values_equal
 
 MAX_PERIODS = 6  # In the argument that a collection was never empty.

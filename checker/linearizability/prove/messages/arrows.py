@@ -16,7 +16,7 @@ from weaklink.checker.linearizability.prove.cycle import (
     SourceIndex,
 )
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import History
 
 MIN_MERGED_STEPS = 3  # A shorter chain of compare-and-sets has an arrow for each.

@@ -27,6 +27,7 @@ from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, step_ignoring
 from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key, values_equal
@@ -142,9 +143,7 @@ def format_contradicted_states(model: Model, states: Sequence[Any], op: Operatio
     """List `states`, as in "1 or 2", if they are few and `op` is illegal in all. Else return ""."""
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, op):
         return ""
-    return formatting.join_with_conjunction(
-        list(dict.fromkeys(map(model.format_state, states))), "or"
-    )
+    return join_with_conjunction(list(dict.fromkeys(map(model.format_state, states))), "or")
 
 
 def _select_shown_ops(example: Counterexample, last_op: Operation) -> list[Operation]:

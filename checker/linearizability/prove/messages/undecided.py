@@ -11,6 +11,7 @@ from weaklink.checker.linearizability.decide.scheduler import KeyProgress
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.prove.messages.phrases import describe_op_at
 from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
@@ -71,9 +72,7 @@ def format_undecided(
         for key in undecided_keys[:MAX_LISTED]
     ]
     unlisted_count = len(undecided_keys) - MAX_LISTED
-    more = (
-        f" (and {formatting.pluralize(unlisted_count, 'more key')})" if unlisted_count > 0 else ""
-    )
+    more = f" (and {pluralize(unlisted_count, 'more key')})" if unlisted_count > 0 else ""
     return f"{reason}: {decided}; {'; '.join(parts)}{more}{_format_hard_ops(undecided_keys[0])}"
 
 

@@ -21,6 +21,7 @@ from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.models.base import UNKNOWN
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import values_equal
@@ -106,7 +107,7 @@ def _describe_disorder(history: History, violation: CollectionViolation) -> str:
     if culprit is None:
         return (
             "no order of the pushes and pops of "
-            f"{formatting.join_with_conjunction(values, 'and')} is legal for a stack: at every "
+            f"{join_with_conjunction(values, 'and')} is legal for a stack: at every "
             "moment one of them was present, so one must have been pushed first and popped last, "
             "but none can have been"
         ) + (", whatever the pops without a response took" if violation.indeterminate_takes else "")
@@ -127,9 +128,9 @@ def _describe_surplus(violation: CollectionViolation, culprit: Operation) -> str
     puts = (op for op in violation.ops if op.f not in formatting.REMOVAL_OPS)
     earlier = (op for op in puts if op.call < culprit.ret and op.value != culprit.result)
     values = [formatting.format_value(op.value) for op in earlier]
-    listing = formatting.join_with_conjunction(values or ["other values"], "and")
+    listing = join_with_conjunction(values or ["other values"], "and")
     return (
-        f"{listing} had to be removed first, which {formatting.pluralize(len(takes), takes[0].f)} "
+        f"{listing} had to be removed first, which {pluralize(len(takes), takes[0].f)} "
         "without a response cannot explain"
     )
 
@@ -137,4 +138,4 @@ def _describe_surplus(violation: CollectionViolation, culprit: Operation) -> str
 def _describe_contents(values: Sequence[str]) -> str:
     if len(values) == 1:
         return f"{values[0]} was present the whole time"
-    return f"at every moment one of {formatting.join_with_conjunction(values, 'and')} was present"
+    return f"at every moment one of {join_with_conjunction(values, 'and')} was present"

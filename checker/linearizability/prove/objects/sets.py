@@ -24,6 +24,7 @@ from weaklink.checker.linearizability.prove.messages.phrases import HeadlineCont
 from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.collections import element_keys
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
@@ -162,9 +163,7 @@ def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, 
     reason = ""
     if len(unexpected) == 1:
         failed_id, reason = phrases.find_failed_write(history, reader.op_id, unexpected[0])
-    listing = formatting.join_truncated(
-        [formatting.format_value(element) for element in unexpected]
-    )
+    listing = join_truncated([formatting.format_value(element) for element in unexpected])
     hint = phrases.similar_value_hint(history, reader.op_id, unexpected[0])
     return f"{op_text}, with {listing}, {reason or 'which was never added'}{hint}", failed_id
 

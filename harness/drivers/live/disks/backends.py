@@ -20,6 +20,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.drivers.live.disks import file_damage, fuse, io_errors, seccomp
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
@@ -27,7 +28,6 @@ from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.host import Host, ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.processes.shared_int_array import read_slots
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import (
     CorruptFile,

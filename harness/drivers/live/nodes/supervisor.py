@@ -16,9 +16,9 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.fatal_signals import PROGRAM_ERROR_SIGNALS, describe_exit_status
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms.host import KILLED, RUNNING, STOPPED, ProcessHandle
-from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.runtime.actions import RoleTracker
 

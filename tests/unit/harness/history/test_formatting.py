@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history.formatting import (
     describe_call,
     format_call_label,
@@ -14,9 +15,6 @@ from weaklink.harness.history.formatting import (
     format_unquoted,
     format_value,
     format_zxid,
-    join_truncated,
-    join_with_conjunction,
-    pluralize,
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
