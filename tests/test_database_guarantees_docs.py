@@ -16,7 +16,7 @@ from tests.support.database_guarantees import (
     make_guarantee_plan,
 )
 from tests.support.paths import ROOT
-from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.harness.interfaces.features import Feature, Task, group_by_step
 from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
 from weaklink.harness.interfaces.system import SystemCapabilities

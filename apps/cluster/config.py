@@ -12,7 +12,8 @@ from msgspec.structs import asdict
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import ExternalSystem, GatewayClient
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.gateway_client import GatewayClient
 from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.nemesis.actions import has_connection_faults
 
@@ -57,7 +58,9 @@ class ApplicationConfig(DriverConfig, frozen=True):
         if self.application is None:
             return super().create_client(client_id, home, rng)
         assert isinstance(self.system, ExternalSystem)
-        client = GatewayClient(home, self.system, self.application.clients.client_settings)
+        client = GatewayClient(
+            home, self.application.clients.client_settings, self.system.node_settings
+        )
         return self.wrap_client(client, client_id, rng) if self.wrap_client else client
 
 

@@ -10,7 +10,7 @@ from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.drivers.live.cluster_selection import ClusterSelector
 from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import SupportsOwnHosts
+from weaklink.harness.interfaces.external_protocols import SupportsOwnHosts
 from weaklink.nemesis.actions import ConnectionFault, ResetConnections
 
 

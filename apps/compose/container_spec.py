@@ -13,7 +13,8 @@ from typing import Any, Protocol, TypeAlias, runtime_checkable
 from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress, SupportsOwnHosts
+from weaklink.harness.interfaces.external_protocols import SupportsOwnHosts
+from weaklink.harness.interfaces.external_system import NodeAddress
 
 FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
 CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.

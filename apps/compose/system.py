@@ -60,16 +60,18 @@ from weaklink.harness.clients.request_rendering import check_placeholders, rende
 from weaklink.harness.clients.requests import CommandArgv, HttpRequest, ServiceRequest
 from weaklink.harness.clients.services import RequestTarget
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_protocols import (
+    SupportsRoles,
+    SupportsStateDump,
+    node_url,
+)
+from weaklink.harness.interfaces.external_settings import SimulationSupport
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
     NodeAddress,
     NodeAddresses,
     ObservationCallback,
-    SimulationSupport,
-    SupportsRoles,
-    SupportsStateDump,
-    node_url,
 )
 from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.actions import (

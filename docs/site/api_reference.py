@@ -19,7 +19,7 @@ SECTIONS = {
     "Histories": ("harness.history", "harness.results"),
     "Models": ("checker.models",),
     "Checkers": ("checker", "checker.interface", "checker.proof.findings"),
-    "Adapters for external systems": ("harness.interfaces.external_system",),
+    "Adapters for external systems": ("harness.interfaces.external_",),
     "Faults": ("nemesis",),
     "Systems, clients and workloads": ("harness.interfaces", "harness.clients"),
     "Options, durations and errors": ("harness",),

@@ -9,7 +9,8 @@ from weaklink.harness.base.install_hints import REMOTE_PACKAGES_PROBLEM
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.build.driver_providers import is_driver_installed
 from weaklink.harness.interfaces.driver import select_driver
-from weaklink.harness.interfaces.external_system import ExternalSystem, SimulationSupport
+from weaklink.harness.interfaces.external_settings import SimulationSupport
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import BumpClock

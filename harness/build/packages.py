@@ -7,11 +7,8 @@ from contextlib import suppress
 from itertools import chain
 
 from weaklink.harness.base.install_hints import require_libraries
-from weaklink.harness.interfaces.external_system import (
-    ClientLibrary,
-    ClientSettings,
-    ExternalSystem,
-)
+from weaklink.harness.interfaces.external_settings import ClientLibrary, ClientSettings
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.machine.installer.client_libraries import is_in_own_environment, use_libraries
 from weaklink.harness.machine.installer.installation import Installation

@@ -38,7 +38,8 @@ from weaklink.harness.interactive.protocol import (
 )
 from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.interfaces.external_system import ExternalSystem, SupportsOwnHosts
+from weaklink.harness.interfaces.external_protocols import SupportsOwnHosts
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.redaction import SecretRedactor

@@ -36,7 +36,8 @@ from weaklink.harness.interactive.protocol import (
 )
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.interfaces.external_system import ExternalSystem, node_url
+from weaklink.harness.interfaces.external_protocols import node_url
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan

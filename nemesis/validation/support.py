@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
-from weaklink.harness.interfaces.external_system import ExternalSystem, SupportsBackup
+from weaklink.harness.interfaces.external_protocols import SupportsBackup
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec

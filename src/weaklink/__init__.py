@@ -49,11 +49,12 @@ _HOMES = {
     "harness.clients.coroutine": "CoroutineClient SendAndWait Sleep",
     "harness.interactive.cluster": "Cluster",
     "checker.interface": "CheckResult Verdict",
-    "harness.interfaces.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
-    " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"
-    " SimulationSupport SupportsBackup SupportsMembership SupportsReadiness SupportsRoles"
-    " ClusterContext SupportsFormation SupportsLeadershipTransfer SupportsMaintenance"
-    " SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
+    "harness.interfaces.external_protocols": "ClusterContext SupportsBackup SupportsFormation"
+    " SupportsLeadershipTransfer SupportsMaintenance SupportsMembership SupportsReadiness"
+    " SupportsRoles SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
+    "harness.interfaces.external_settings": "ClientLibrary ClientSettings ExternalCapabilities"
+    " HostRequirement NodeSettings SimulationSupport",
+    "harness.interfaces.external_system": "ExternalClient ExternalSystem LaunchSpec NodeAddress",
     "checker.proof.findings": "Finding",
     "nemesis.tolerance": "FaultLimit",
     "nemesis.actions": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"

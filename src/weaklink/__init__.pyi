@@ -84,18 +84,8 @@ from weaklink.harness.history.op import (
 )
 from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
 from weaklink.harness.interactive.cluster import Cluster as Cluster
-from weaklink.harness.interfaces.external_system import (
-    ClientLibrary as ClientLibrary,
-    ClientSettings as ClientSettings,
+from weaklink.harness.interfaces.external_protocols import (
     ClusterContext as ClusterContext,
-    ExternalCapabilities as ExternalCapabilities,
-    ExternalClient as ExternalClient,
-    ExternalSystem as ExternalSystem,
-    HostRequirement as HostRequirement,
-    LaunchSpec as LaunchSpec,
-    NodeAddress as NodeAddress,
-    NodeSettings as NodeSettings,
-    SimulationSupport as SimulationSupport,
     SupportsBackup as SupportsBackup,
     SupportsFormation as SupportsFormation,
     SupportsLeadershipTransfer as SupportsLeadershipTransfer,
@@ -107,6 +97,20 @@ from weaklink.harness.interfaces.external_system import (
     SupportsStateDump as SupportsStateDump,
     SupportsUrl as SupportsUrl,
     SupportsVersion as SupportsVersion,
+)
+from weaklink.harness.interfaces.external_settings import (
+    ClientLibrary as ClientLibrary,
+    ClientSettings as ClientSettings,
+    ExternalCapabilities as ExternalCapabilities,
+    HostRequirement as HostRequirement,
+    NodeSettings as NodeSettings,
+    SimulationSupport as SimulationSupport,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient as ExternalClient,
+    ExternalSystem as ExternalSystem,
+    LaunchSpec as LaunchSpec,
+    NodeAddress as NodeAddress,
 )
 from weaklink.harness.interfaces.guarantees import (
     Guarantee as Guarantee,

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 NETWORK_FAULTS = ("partition", "packet")

@@ -13,21 +13,25 @@ from weaklink.harness.base.options import OptionCode, OptionError, collect_error
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 from weaklink.harness.clients.services import AuxiliarySystem, MultiServiceSystem, RequestTarget
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
-    ClientSettings,
-    ExternalCapabilities,
-    ExternalClient,
-    ExternalSystem,
-    LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
-    NodeSettings,
-    ObservationCallback,
+from weaklink.harness.interfaces.external_protocols import (
     SupportsStateDump,
     check_ready,
     fetch_role,
     fetch_state,
     node_url,
+)
+from weaklink.harness.interfaces.external_settings import (
+    ClientSettings,
+    ExternalCapabilities,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
+    ExternalSystem,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
 )
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import all_node_ids

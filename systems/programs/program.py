@@ -48,19 +48,8 @@ from weaklink.harness.clients.requests import CommandArgv, HttpRequest
 from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
 from weaklink.harness.drivers.live.processes.child_env import add_package_paths
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
-    ClientSettings,
+from weaklink.harness.interfaces.external_protocols import (
     ClusterContext,
-    ExternalCapabilities,
-    ExternalClient,
-    ExternalSystem,
-    HostRequirement,
-    LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
-    NodeSettings,
-    ObservationCallback,
-    SimulationSupport,
     SupportsBackup,
     SupportsFormation,
     SupportsLeadershipTransfer,
@@ -69,6 +58,21 @@ from weaklink.harness.interfaces.external_system import (
     SupportsRoles,
     SupportsStartHook,
     SupportsStateDump,
+)
+from weaklink.harness.interfaces.external_settings import (
+    ClientSettings,
+    ExternalCapabilities,
+    HostRequirement,
+    NodeSettings,
+    SimulationSupport,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
+    ExternalSystem,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
 )
 from weaklink.harness.interfaces.system import check_node
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment

@@ -20,7 +20,8 @@ from weaklink.harness.clients.request_rendering import (
     render_text,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import ClusterContext, format_client_error
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_system import format_client_error
 from weaklink.harness.interfaces.system import check_node
 from weaklink.systems.programs.cluster_steps import (
     CONTACT,

@@ -46,14 +46,13 @@ from weaklink.harness.clients.requests import RequestKind
 from weaklink.harness.clients.services import AuxiliarySystem, MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities, SimulationSupport
 from weaklink.harness.interfaces.external_system import (
-    ExternalCapabilities,
     ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
     ObservationCallback,
-    SimulationSupport,
 )
 from weaklink.harness.interfaces.system import node_names
 

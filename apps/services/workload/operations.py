@@ -42,8 +42,8 @@ from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail
+from weaklink.harness.interfaces.external_settings import ClientSettings
 from weaklink.harness.interfaces.external_system import (
-    ClientSettings,
     ExternalClient,
     NodeAddresses,
     ObservationCallback,

@@ -24,7 +24,8 @@ from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.trigger_poller import poll_triggers
 from weaklink.harness.drivers.live.platforms.host import ProcessSpec
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import LaunchSpec, SimulationSupport
+from weaklink.harness.interfaces.external_settings import SimulationSupport
+from weaklink.harness.interfaces.external_system import LaunchSpec
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import ActionResult
 

@@ -39,13 +39,15 @@ from weaklink.harness.interfaces.driver import ClientFactory, DriverConfig, Invo
 from weaklink.harness.interfaces.external_system import (
     ClientProvider,
     ExternalClient,
+    NodeAddresses,
+    format_client_error,
+)
+from weaklink.harness.interfaces.gateway_client import (
     GatewayCancel,
     GatewayObservation,
     GatewayRequest,
     GatewayResponse,
     GatewayStarted,
-    NodeAddresses,
-    format_client_error,
 )
 from weaklink.harness.interfaces.state_machine import (
     ASKED_TAIL,

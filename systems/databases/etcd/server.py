@@ -17,18 +17,20 @@ from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.importers import etcd_report as report
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_settings import (
     GO_FATAL_LOG_PATTERNS,
     ClientLibrary,
     ClientSettings,
-    ClusterContext,
     ExternalCapabilities,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import BULK_LOAD, Feature

@@ -25,20 +25,24 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.clients.stored_values import sort_elements
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_protocols import (
+    ClusterContext,
+    SupportsLeadershipTransfer,
+    SupportsMembership,
+)
+from weaklink.harness.interfaces.external_settings import (
     ClientLibrary,
     ClientSettings,
-    ClusterContext,
     ExternalCapabilities,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
-    SupportsLeadershipTransfer,
-    SupportsMembership,
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues
 from weaklink.nemesis.tolerance import FaultLimit
 from weaklink.systems.databases.guarantees import (

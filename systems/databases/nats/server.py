@@ -23,23 +23,27 @@ from msgspec import json
 from msgspec.structs import replace
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
-    GO_FATAL_LOG_PATTERNS,
-    ClientLibrary,
-    ClientSettings,
+from weaklink.harness.interfaces.external_protocols import (
     ClusterContext,
-    ExternalClient,
-    HostRequirement,
-    LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
-    NodeSettings,
-    ObservationCallback,
     SupportsLeadershipTransfer,
     SupportsMaintenance,
     SupportsMembership,
     SupportsRoles,
     SupportsStateDump,
+)
+from weaklink.harness.interfaces.external_settings import (
+    GO_FATAL_LOG_PATTERNS,
+    ClientLibrary,
+    ClientSettings,
+    HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason

@@ -18,7 +18,8 @@ from uuid import uuid4
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.external_system import ClusterContext, NodeAddress
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
 from weaklink.systems.databases.nats.api import (
     ADMIN_CONNECTION,

@@ -27,17 +27,19 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.options import OptionError, raise_errors
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_settings import (
     ClientLibrary,
     ClientSettings,
-    ClusterContext,
     ExternalCapabilities,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature

@@ -11,7 +11,8 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import ClusterContext, NodeAddress
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQBrokers, close_connection
 from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions

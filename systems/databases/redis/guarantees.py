@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.interfaces.external_system import ExternalCapabilities
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee, SafeValues
 from weaklink.systems.databases.guarantees import (
     CLUSTER_FAULTS,

@@ -36,20 +36,24 @@ from weaklink.harness.clients.request_rendering import (
     find_value_requests,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_protocols import (
+    ClusterContext,
+    SupportsLeadershipTransfer,
+    SupportsMembership,
+)
+from weaklink.harness.interfaces.external_settings import (
     ClientLibrary,
     ClientSettings,
-    ClusterContext,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+    SimulationSupport,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
-    SimulationSupport,
-    SupportsLeadershipTransfer,
-    SupportsMembership,
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason

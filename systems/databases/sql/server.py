@@ -26,7 +26,8 @@ from weaklink.harness.clients.request_rendering import (
     find_value_requests,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import ClusterContext, ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.bootstrap import BootstrapTasks

@@ -11,19 +11,20 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import invoke
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_protocols import ClusterContext, SupportsMembership
+from weaklink.harness.interfaces.external_settings import (
     ClientLibrary,
     ClientSettings,
-    ClusterContext,
     ExternalCapabilities,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
-    SupportsMembership,
 )
 from weaklink.harness.interfaces.features import Feature, Task
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason

@@ -30,19 +30,20 @@ from weaklink.harness.drivers.live.programs import cluster as external_cluster
 from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures
 from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_settings import (
     ClientLibrary,
     ClientSettings,
-    ExternalSystem,
+    HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.gateway_client import (
     GatewayCancel,
     GatewayClient,
     GatewayObservation,
     GatewayRequest,
     GatewayResponse,
     GatewayStarted,
-    HostRequirement,
-    NodeAddress,
-    NodeSettings,
 )
 from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
@@ -335,7 +336,8 @@ def test_nats_config_omits_default_sync_interval() -> None:
 
 
 def make_caller() -> GatewayClient:
-    return GatewayClient("n1", EtcdSystem())
+    system = EtcdSystem()
+    return GatewayClient("n1", system.client_settings, system.node_settings)
 
 
 def test_operation_goes_to_home_node_unless_it_names_another() -> None:
@@ -370,7 +372,7 @@ def test_timeout_fails_read_and_leaves_write_indeterminate(f: str, complete_as: 
 def test_operation_timeout_starts_after_client_startup() -> None:
     database = EtcdSystem()
     database.client_settings = ClientSettings(slow_start=True)
-    client = GatewayClient("n1", database)
+    client = GatewayClient("n1", database.client_settings, database.node_settings)
     op = invoke("read", key=1)
     assert list(client.invoke(op, 0))[1] == SetTimer("limit", 32 * SECOND)
     assert list(client.receive("n1", GatewayStarted(1), 9 * SECOND)) == [

@@ -21,7 +21,8 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.op import SPELLINGS_REPORT, Op, invoke
-from weaklink.harness.interfaces.external_system import ClusterContext, ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
 from weaklink.harness.machine.installer.installation import Installation
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
 from weaklink.systems.databases.redis.client import PrimaryFinder

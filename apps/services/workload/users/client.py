@@ -44,7 +44,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import trace_step
 from weaklink.harness.clients.request_outcome import UNDECLARED, HttpDeclarations, RequestOutcome
 from weaklink.harness.history.op import OK, Op, fail
-from weaklink.harness.interfaces.external_system import ClientSettings
+from weaklink.harness.interfaces.external_settings import ClientSettings
 
 START_TIMEOUT_S = 30.0  # Before the workload, `on_start` is retried for this long.
 START_RETRY_DELAY_S = 0.5

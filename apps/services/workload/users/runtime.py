@@ -20,11 +20,11 @@ from weaklink.apps.services.workload.users.session import ServiceUrls
 from weaklink.harness.clients.request_outcome import HttpDeclarations
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_protocols import node_url
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     NodeAddresses,
     ObservationCallback,
-    node_url,
 )
 
 

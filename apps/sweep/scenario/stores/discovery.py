@@ -22,7 +22,7 @@ from weaklink.apps.sweep.session_spec import StoreCoverage
 from weaklink.harness.base.install_hints import pip_install_command
 from weaklink.harness.drivers.live.processes.child_env import locate_working_directory
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import node_url
+from weaklink.harness.interfaces.external_protocols import node_url
 from weaklink.systems.programs.program import ProgramSystem
 
 

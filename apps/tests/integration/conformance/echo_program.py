@@ -14,16 +14,18 @@ from echo_system import EchoSystem
 from weaklink import plugin
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.history.op import Op, observation, ok
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_settings import (
     ClientSettings,
     ExternalCapabilities,
+    SimulationSupport,
+)
+from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
     ObservationCallback,
-    SimulationSupport,
 )
 from weaklink.harness.interfaces.system import node_names
 

@@ -22,13 +22,12 @@ from weaklink.harness.drivers.live.processes.child_env import add_package_paths,
 from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.external_protocols import SupportsBackup, SupportsVersion
 from weaklink.harness.interfaces.external_system import (
     ExternalSystem,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    SupportsBackup,
-    SupportsVersion,
 )
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import Backup, RestoreBackup, StartCommand

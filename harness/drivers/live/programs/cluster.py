@@ -71,11 +71,8 @@ from weaklink.harness.drivers.live.programs.startup import StartupSequence
 from weaklink.harness.drivers.live.programs.working_directories import WorkingDirectories
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import (
-    ExternalSystem,
-    SupportsStartHook,
-    fetch_state,
-)
+from weaklink.harness.interfaces.external_protocols import SupportsStartHook, fetch_state
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.nemesis.actions import (
     CLIENTS,

@@ -33,16 +33,15 @@ from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_protocols import (
     ClusterContext,
-    ExternalSystem,
     SupportsFormation,
     SupportsLeadershipTransfer,
     SupportsMaintenance,
     SupportsMembership,
     SupportsStartHook,
-    format_client_error,
 )
+from weaklink.harness.interfaces.external_system import ExternalSystem, format_client_error
 from weaklink.nemesis.actions import (
     ADD_NODE,
     MAINTENANCE,

@@ -18,7 +18,8 @@ from weaklink.harness.drivers.live.platforms import capability_probe
 from weaklink.harness.drivers.live.platforms.host import Host, HostGroup, RemoteHost
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import ExternalSystem, HostRequirement
+from weaklink.harness.interfaces.external_settings import HostRequirement
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.machine.installer.installation import Installation
 

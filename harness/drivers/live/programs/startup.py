@@ -17,7 +17,8 @@ from weaklink.harness.drivers.live.programs.cluster_admin import ClusterAdminist
 from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import ExternalSystem, SupportsSetupTasks
+from weaklink.harness.interfaces.external_protocols import SupportsSetupTasks
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.nemesis.actions import CLIENTS
 
 SETUP_RETRY_DELAY_S = 0.3

@@ -13,14 +13,13 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_settings import HostRequirement, NodeSettings
 from weaklink.harness.interfaces.external_system import (
-    ClusterContext,
     ExternalClient,
-    HostRequirement,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature

@@ -24,15 +24,13 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.platforms.capability_probe import GALERA_LIBRARY
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
-    ClusterContext,
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_settings import (
     ExternalCapabilities,
     HostRequirement,
-    LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     NodeSettings,
 )
+from weaklink.harness.interfaces.external_system import LaunchSpec, NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.features import Feature, Task
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.server import format_section, make_settings

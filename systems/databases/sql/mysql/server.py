@@ -8,14 +8,16 @@ from typing import Any
 
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_settings import (
     ClientSettings,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature

@@ -13,7 +13,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from msgspec import Struct, json
 
-from weaklink.harness.interfaces.external_system import ClientLibrary, NodeAddress
+from weaklink.harness.interfaces.external_settings import ClientLibrary
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.systems.databases.sql.session import (
     CONNECT_TIMEOUT_S,
     INVALID_STATEMENT,

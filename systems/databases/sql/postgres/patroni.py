@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_settings import HostRequirement
 from weaklink.harness.interfaces.external_system import (
-    ClusterContext,
     ExternalClient,
-    HostRequirement,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,

@@ -18,16 +18,18 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import (
+from weaklink.harness.interfaces.external_settings import (
     ClientSettings,
-    ExternalClient,
     HostRequirement,
+    NodeSettings,
+    SimulationSupport,
+)
+from weaklink.harness.interfaces.external_system import (
+    ExternalClient,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
-    NodeSettings,
     ObservationCallback,
-    SimulationSupport,
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason

@@ -22,7 +22,8 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.executors.execution import as_run_result
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.external_system import ExternalCapabilities, ExternalSystem
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions

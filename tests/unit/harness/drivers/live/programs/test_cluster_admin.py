@@ -12,11 +12,9 @@ import pytest
 
 from weaklink.harness.drivers.live.programs import cluster_admin
 from weaklink.harness.history.op import invoke
-from weaklink.harness.interfaces.external_system import (
-    ClusterContext,
-    ExternalCapabilities,
-    ExternalSystem,
-)
+from weaklink.harness.interfaces.external_protocols import ClusterContext
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.nemesis.actions import MAINTENANCE, REMOVE_NODE, ClusterView
 from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
 
