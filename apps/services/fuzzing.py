@@ -22,7 +22,7 @@ from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.results.run_result import first_clause
+from weaklink.harness.results.headlines import first_clause
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.run.timeout import run_timeout

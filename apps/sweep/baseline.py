@@ -34,7 +34,8 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.run_result import EVIDENCE_CHECK, RunResult
+from weaklink.harness.results.outcomes import EVIDENCE_CHECK
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.case_source import PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import FailureFound, SearchEvent, SearchNotice

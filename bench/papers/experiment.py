@@ -36,7 +36,7 @@ from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.matrix_record import PLOT_FILE, CellLabels
-from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected
+from weaklink.harness.results.outcomes import CheckOutcome, compare_with_expected
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

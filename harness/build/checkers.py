@@ -22,7 +22,7 @@ from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan, list_package_names
-from weaklink.harness.results.run_result import EVIDENCE_CHECK
+from weaklink.harness.results.outcomes import EVIDENCE_CHECK
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, DataEffect, get_fault_type
 from weaklink.nemesis.validation.kinds import has_data_effect
 from weaklink.systems import STATE_MACHINE_SYSTEMS

@@ -15,11 +15,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build import seeded_bugs
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.run_result import (
-    CheckOutcome,
-    failure_signatures,
-    select_new_failures,
-)
+from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures, select_new_failures
 from weaklink.harness.results.signature import FailureSignature
 
 

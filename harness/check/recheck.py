@@ -35,13 +35,13 @@ from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import collect_evidence
-from weaklink.harness.results.run_directory import PLAN_FILE, StoredRun, load_run
-from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.harness.results.run_result import (
+from weaklink.harness.results.outcomes import (
     EVIDENCE_CHECK,
     CheckOutcome,
     compare_all_with_expected,
 )
+from weaklink.harness.results.run_directory import PLAN_FILE, StoredRun, load_run
+from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.systems import get_system_traits
 

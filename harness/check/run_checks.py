@@ -23,7 +23,7 @@ from weaklink.harness.results.error_findings import (
     summarize_errors,
     violation_to_finding,
 )
-from weaklink.harness.results.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK
+from weaklink.harness.results.outcomes import END_OF_RUN_CHECKS, EVIDENCE_CHECK
 
 
 def start_checks(run: FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:

@@ -9,7 +9,7 @@ from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.warnings import describe_unparsed_reads, find_unparsed_reads
-from weaklink.harness.results.run_result import COMPLETENESS_CHECK
+from weaklink.harness.results.outcomes import COMPLETENESS_CHECK
 from weaklink.nemesis.recorded.absent_nodes import find_unrestored_nodes
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.windows import FaultWindows

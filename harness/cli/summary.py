@@ -48,6 +48,8 @@ from weaklink.harness.report.text.warnings import (
     order_failures_first,
 )
 from weaklink.harness.results.error_findings import find_crash_cause
+from weaklink.harness.results.headlines import append_cause, capitalize_sentence
+from weaklink.harness.results.outcomes import EVIDENCE_CHECK, CheckOutcome, select_new_failures
 from weaklink.harness.results.replay_result import ReplayStatus
 from weaklink.harness.results.repro_command import (
     format_pack_command,
@@ -61,14 +63,7 @@ from weaklink.harness.results.run_directory import (
     find_first_plot,
 )
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.harness.results.run_result import (
-    EVIDENCE_CHECK,
-    CheckOutcome,
-    RunResult,
-    append_cause,
-    capitalize_sentence,
-    select_new_failures,
-)
+from weaklink.harness.results.run_result import RunResult
 
 # The statement of the ZooKeeper checker already names these models, in other words.
 _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "unknown", "none"})

@@ -38,6 +38,7 @@ from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.results.error_findings import error_to_finding
+from weaklink.harness.results.headlines import format_error_headline
 from weaklink.harness.results.repro_command import format_report_command
 from weaklink.harness.results.run_directory import (
     create_run_directory,
@@ -46,7 +47,7 @@ from weaklink.harness.results.run_directory import (
     load_run,
     save_provisional_results,
 )
-from weaklink.harness.results.run_result import RunResult, format_error_headline
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -16,7 +16,7 @@ from weaklink.harness.base.durations import HOUR, MS, US, Nanos
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, Op
-from weaklink.harness.results.run_result import CheckOutcome, primary_failures
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
 MAX_ANOMALIES = 12

@@ -11,7 +11,7 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import MS, Nanos, format_time, parse_duration_flag
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.results.run_result import CheckOutcome, primary_failures
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 
 AT_ANOMALY = "anomaly"
 # A crash, for example, has the time at which the controller noticed it, which is a little later.

@@ -30,7 +30,7 @@ from weaklink.harness.report.text.warnings import (
     NODE_REPORT_CHECKS,
     warn_uniform_failures,
 )
-from weaklink.harness.results.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
+from weaklink.harness.results.outcomes import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
 from weaklink.nemesis.catalog import FILL_DISK, FaultType
 from weaklink.nemesis.recorded.intervals import nemesis_events
 

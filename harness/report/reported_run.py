@@ -16,8 +16,8 @@ from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.replay_result import ReplayResult
-from weaklink.harness.results.run_result import CheckOutcome, primary_failures
 
 
 class RecordingHint(Struct, frozen=True):

@@ -33,6 +33,7 @@ from weaklink.harness.plan.migration import (
     READABLE_FORMATS,
     reject_newer_format,
 )
+from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures
 from weaklink.harness.results.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
@@ -41,7 +42,7 @@ from weaklink.harness.results.run_directory import (
     read_run_format,
     safe_read_json,
 )
-from weaklink.harness.results.run_result import CheckOutcome, RunResult, failure_signatures
+from weaklink.harness.results.run_result import RunResult
 
 TALLIES_DIRECTORY = "sessions"
 FUZZ_PLAN_PREFIX = "fuzz-"  # A generated plan has its base plan's name after this.

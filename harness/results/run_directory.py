@@ -45,8 +45,9 @@ from weaklink.harness.results.file_ownership import (
     check_results_directory,
     check_run_link,
 )
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.replay_result import ReplayResult
-from weaklink.harness.results.run_result import CheckOutcome, RunResult
+from weaklink.harness.results.run_result import RunResult
 
 T = TypeVar("T")
 

@@ -9,12 +9,9 @@ from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.results.outcomes import compare_all_with_expected, failure_signatures
 from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus, find_first_difference
-from weaklink.harness.results.run_result import (
-    RunResult,
-    compare_all_with_expected,
-    failure_signatures,
-)
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.driving import RunStart, build_test, run_and_record
 from weaklink.harness.run.timeout import run_timeout
 

@@ -16,7 +16,7 @@ from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.recording.builder import build_recording, save_recording
 from weaklink.harness.recording.focus import RecordingFocus, choose_focus
 from weaklink.harness.recording.recorded_steps import ValueFormatter
-from weaklink.harness.results.run_result import CheckOutcome
+from weaklink.harness.results.outcomes import CheckOutcome
 
 
 def record_live_run(

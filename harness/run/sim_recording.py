@@ -24,8 +24,8 @@ from weaklink.harness.interfaces.driver import DriverConfig, DriverStatus
 from weaklink.harness.recording.builder import save_recording
 from weaklink.harness.recording.focus import RecordingFocus, choose_focus, choose_watched_focus
 from weaklink.harness.recording.recorded_steps import ValueFormatter
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import HISTORY_FILE, StoredRun, safe_read_bytes
-from weaklink.harness.results.run_result import CheckOutcome, primary_failures
 from weaklink.harness.run.driving import OpRecorder, build_test, run_and_record
 from weaklink.harness.run.recording_hint import is_safe_to_simulate
 

@@ -53,7 +53,7 @@ from weaklink.harness.results.node_logs import (
     read_node_log,
     separate_stack_dumps,
 )
-from weaklink.harness.results.run_result import COMPLETENESS_CHECK
+from weaklink.harness.results.outcomes import COMPLETENESS_CHECK
 
 # A workload that chooses its operations at random runs until each has worked, within these limits.
 MAX_RANDOM_OPS = 200

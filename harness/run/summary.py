@@ -37,17 +37,17 @@ from weaklink.harness.report.text.warnings import (
     warn_uniform_failures,
     warn_weak_reads,
 )
-from weaklink.harness.results.run_result import (
+from weaklink.harness.results.headlines import format_headline
+from weaklink.harness.results.outcomes import (
     EVIDENCE_CHECK,
     CheckOutcome,
-    RunResult,
     compare_all_with_expected,
     failure_signatures,
-    format_headline,
     get_accepted_reason,
     get_main_remedy,
     primary_failures,
 )
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.driving import RunStart
 from weaklink.harness.run.options import RunOptions
 from weaklink.nemesis.catalog import get_declared_name

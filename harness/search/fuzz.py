@@ -20,7 +20,9 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.error_findings import error_to_finding, find_crash_cause
-from weaklink.harness.results.run_result import RunResult, compare_with_expected, first_clause
+from weaklink.harness.results.headlines import first_clause
+from weaklink.harness.results.outcomes import compare_with_expected
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import get_acceptance_scope
 from weaklink.harness.search.base_plans import (

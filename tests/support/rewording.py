@@ -166,7 +166,7 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     from weaklink import CasRegisterModel, History, LinearizabilityChecker, load
     from weaklink.checker.base.budget import default_budget
     from weaklink.harness.check.check_suite import CheckSuite
-    from weaklink.harness.results.run_result import compare_with_expected
+    from weaklink.harness.results.outcomes import compare_with_expected
 
     results = {
         f"{kind}/{seed}": generate(Random(f"{kind}/{seed}"))
@@ -188,11 +188,8 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
 def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[str, Any]:
     from weaklink.harness.base.run_notes import NoteCode
     from weaklink.harness.report import attribution
-    from weaklink.harness.results.run_result import (
-        failure_signatures,
-        format_headline,
-        primary_failures,
-    )
+    from weaklink.harness.results.headlines import format_headline
+    from weaklink.harness.results.outcomes import failure_signatures, primary_failures
 
     check, first = next(iter(primary_failures(outcomes).items()))
     anomaly = next(iter(results[check].anomalies), None)

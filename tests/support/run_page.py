@@ -15,7 +15,7 @@ from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.page.page_data import PageData
 from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
 from weaklink.harness.report.reported_run import ReportedRun
-from weaklink.harness.results.run_result import compare_all_with_expected
+from weaklink.harness.results.outcomes import compare_all_with_expected
 
 HOSTILE_TEXT = "</script><img src=x onerror=alert(1)>\"'<!--<script>\u2028 &amp; ü ∀"
 PLAN = Plan(name="example", system=ComponentSpec("raft"), workload=ComponentSpec("register"))

@@ -17,7 +17,7 @@ from weaklink.apps.services.properties.syntax import QueryProperty
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.history.op import FAIL, INFO
-from weaklink.harness.results.run_result import EVIDENCE_CHECK
+from weaklink.harness.results.outcomes import EVIDENCE_CHECK
 from weaklink.harness.run.smoke import SmokeChecker, SmokeStep, attach_traces, convert_check_result
 
 

@@ -22,8 +22,9 @@ from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.template_environment import create_jinja_env, create_markdown_env
 from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.harness.results.node_logs import read_all_logs
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import SEQUENCE_PLOT_FILE
-from weaklink.harness.results.run_result import CheckOutcome, ResultSection, primary_failures
+from weaklink.harness.results.run_result import ResultSection
 from weaklink.nemesis.catalog import STEP
 
 TEMPLATES_DIR = Path(__file__).with_name("templates")

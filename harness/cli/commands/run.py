@@ -32,9 +32,10 @@ from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.publishing.reports import refresh_index, write_reports
 from weaklink.harness.replay.saved_run import ReplaySetup, compare_histories, prepare_replay
 from weaklink.harness.results.lookup import find_results_directory, find_run_directory
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.harness.results.run_result import CheckOutcome, RunResult
+from weaklink.harness.results.run_result import RunResult
 
 if TYPE_CHECKING:
     from weaklink.harness.replay.guest_replay import RecordedRun

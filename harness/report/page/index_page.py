@@ -36,6 +36,7 @@ from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
 from weaklink.harness.results.file_ownership import INDEX_PAGE, check_replaceable
+from weaklink.harness.results.headlines import capitalize_sentence, first_clause
 from weaklink.harness.results.job_status import JobStatus, load_session_status
 from weaklink.harness.results.matrix_record import PAGE_FILE, PLOT_FILE, load_matrices
 from weaklink.harness.results.run_directory import (
@@ -44,7 +45,6 @@ from weaklink.harness.results.run_directory import (
     safe_read_json,
     write_atomic,
 )
-from weaklink.harness.results.run_result import capitalize_sentence, first_clause
 from weaklink.harness.results.triage import (
     ACCEPTED,
     ACTIVE_STATES,

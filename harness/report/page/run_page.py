@@ -57,8 +57,9 @@ from weaklink.harness.report.text.verdicts import (
     summarize_verdicts,
 )
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
+from weaklink.harness.results.headlines import describe_outcome
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import safe_read_bytes, write_atomic
-from weaklink.harness.results.run_result import CheckOutcome, describe_outcome, primary_failures
 from weaklink.nemesis.recorded.episodes import find_episodes
 
 PAGE_FILE = "report.html"

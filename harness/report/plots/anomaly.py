@@ -55,7 +55,7 @@ from weaklink.harness.report.swimlanes import (
     select_counterexample_ops,
 )
 from weaklink.harness.report.text.ascii_timeline import EARLY_EFFECT_NOTE, describe_start_states
-from weaklink.harness.results.run_result import capitalize_sentence
+from weaklink.harness.results.headlines import capitalize_sentence
 from weaklink.nemesis.catalog import PAUSE
 from weaklink.nemesis.recorded.intervals import (
     EPISODE_KIND,

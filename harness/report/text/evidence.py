@@ -28,8 +28,8 @@ from weaklink.harness.report.text.coverage_table import (
     tabulate_episodes,
     tabulate_faults,
 )
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.run_evidence import Coverage, FaultCount, RunEvidence
-from weaklink.harness.results.run_result import CheckOutcome
 from weaklink.harness.results.signature import normalize_message
 from weaklink.nemesis.catalog import (
     MAINTENANCE,

@@ -17,7 +17,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.fault_table import format_evidence
-from weaklink.harness.results.run_result import CheckOutcome, primary_failures
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.episodes import describe_episode_at, find_episodes
 from weaklink.nemesis.recorded.intervals import (

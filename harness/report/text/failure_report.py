@@ -68,7 +68,14 @@ from weaklink.harness.report.text.warnings import (
     has_invariant_violation,
 )
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
+from weaklink.harness.results.headlines import (
+    capitalize_sentence,
+    describe_outcome,
+    format_error_headline,
+    format_headline,
+)
 from weaklink.harness.results.node_logs import LogLine, read_all_logs, separate_stack_dumps
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,
@@ -82,14 +89,6 @@ from weaklink.harness.results.run_directory import (
     write_json,
 )
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.harness.results.run_result import (
-    CheckOutcome,
-    capitalize_sentence,
-    describe_outcome,
-    format_error_headline,
-    format_headline,
-    primary_failures,
-)
 from weaklink.nemesis.catalog import NodeEffect
 from weaklink.nemesis.recorded.episodes import describe_episode_at
 from weaklink.nemesis.recorded.intervals import (

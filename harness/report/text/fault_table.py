@@ -13,7 +13,7 @@ from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import History
 from weaklink.harness.report.palette import get_fault_color
-from weaklink.harness.results.run_result import CheckOutcome
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.nemesis.catalog import find_fault_kind
 from weaklink.nemesis.recorded.intervals import NemesisEvent, find_fault_intervals
 

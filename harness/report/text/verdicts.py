@@ -20,15 +20,13 @@ from weaklink.harness.report.text.warnings import (
     has_invariant_violation,
     is_unknown_from_early_stop,
 )
-from weaklink.harness.results.run_result import (
-    COMPLETENESS_CHECK,
-    EVIDENCE_CHECK,
-    CheckOutcome,
+from weaklink.harness.results.headlines import (
     capitalize_sentence,
     describe_check,
     describe_outcome,
     format_headline,
 )
+from weaklink.harness.results.outcomes import COMPLETENESS_CHECK, EVIDENCE_CHECK, CheckOutcome
 
 # Checks of the run itself. The summary mentions them only if their verdict is unexpected.
 AUXILIARY_CHECKS = (

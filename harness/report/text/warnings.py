@@ -22,7 +22,7 @@ from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.run_result import CheckOutcome, primary_failures
+from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.nemesis.actions import KILL_POINT
 from weaklink.nemesis.recorded.intervals import (
     find_fault_intervals,

@@ -39,6 +39,12 @@ from weaklink.harness.publishing.reports import refresh_index
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.results.outcomes import (
+    CheckOutcome,
+    Expectations,
+    failure_signatures,
+    get_expected_verdict,
+)
 from weaklink.harness.results.repro_command import format_repro_command
 from weaklink.harness.results.run_directory import (
     CHOICES_FILE,
@@ -51,13 +57,7 @@ from weaklink.harness.results.run_directory import (
     update_symlink,
     write_atomic,
 )
-from weaklink.harness.results.run_result import (
-    CheckOutcome,
-    Expectations,
-    RunResult,
-    failure_signatures,
-    get_expected_verdict,
-)
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan

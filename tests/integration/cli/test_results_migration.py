@@ -22,8 +22,8 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.migration import FORMAT_VERSION, read_plan_format
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.results import campaign_stats
+from weaklink.harness.results.outcomes import failure_signatures
 from weaklink.harness.results.run_directory import load_results, load_saved_plan
-from weaklink.harness.results.run_result import failure_signatures
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.failures import load_examples
 

@@ -14,7 +14,7 @@ from weaklink.harness.cli.commands.check import check_files, parse_check_options
 from weaklink.harness.cli.summary import format_uncovered_assertions
 from weaklink.harness.history.history import COLUMNAR_MIN_BYTES, History, encode_jsonl_line
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke, observation, ok
-from weaklink.harness.results.run_result import compare_with_expected, failure_signatures
+from weaklink.harness.results.outcomes import compare_with_expected, failure_signatures
 from weaklink.nemesis.actions import Role
 from weaklink.nemesis.runtime.actions import RoleTracker
 

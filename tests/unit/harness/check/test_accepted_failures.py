@@ -14,7 +14,7 @@ from weaklink.harness.check.accepted_failures import (
     put_new_finding_first,
 )
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.results.run_result import (
+from weaklink.harness.results.outcomes import (
     CheckOutcome,
     compare_with_expected,
     get_accepted_reason,

@@ -18,8 +18,9 @@ from weaklink.harness.executors import execution
 from weaklink.harness.executors.execution import error_result
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.error_findings import error_to_finding
+from weaklink.harness.results.headlines import format_headline
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.run_evidence import FaultCount, RunEvidence
-from weaklink.harness.results.run_result import CheckOutcome, format_headline
 from weaklink.harness.run.options import RunOptions
 
 COMMAND = "weaklink run demo-craq --seed 0"

@@ -15,7 +15,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.replay.guest_stop import compare_until
 from weaklink.harness.replay.stop_point import StopPoint, choose_stop_point
-from weaklink.harness.results.run_result import CheckOutcome
+from weaklink.harness.results.outcomes import CheckOutcome
 
 OPS = [
     Op(0, 1 * SECOND, 0, "invoke", "write", 1, node="n1"),

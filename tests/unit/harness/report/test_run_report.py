@@ -32,8 +32,8 @@ from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.verdicts import summarize_verdicts
+from weaklink.harness.results.outcomes import CheckOutcome, compare_with_expected
 from weaklink.harness.results.run_directory import find_first_plot
-from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected
 
 pytestmark = pytest.mark.xdist_group("drawn")  # Render the shared report only once.
 

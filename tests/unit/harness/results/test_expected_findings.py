@@ -10,7 +10,8 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.report.text.verdicts import build_verdict_rows
-from weaklink.harness.results.run_result import compare_all_with_expected, format_headline
+from weaklink.harness.results.headlines import format_headline
+from weaklink.harness.results.outcomes import compare_all_with_expected
 
 
 def load_expecting(expected: str):

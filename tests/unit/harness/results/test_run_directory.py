@@ -20,6 +20,7 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.run_directory import (
     RunDirectory,
     create_run_directory,
@@ -27,7 +28,7 @@ from weaklink.harness.results.run_directory import (
     format_directory_name,
     load_run,
 )
-from weaklink.harness.results.run_result import CheckOutcome, RunResult
+from weaklink.harness.results.run_result import RunResult
 
 PLAN = Plan("demo", ComponentSpec("toy"), ComponentSpec("register"), seed=7)
 STARTED = datetime(2026, 2, 28, 18, 0, 0, 250_000, timezone(timedelta(hours=1)))

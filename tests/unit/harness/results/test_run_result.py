@@ -6,11 +6,11 @@ import pytest
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding, FindingCode
-from weaklink.harness.results.run_result import (
+from weaklink.harness.results.headlines import format_headline
+from weaklink.harness.results.outcomes import (
     CheckOutcome,
     compare_with_expected,
     failure_signatures,
-    format_headline,
 )
 
 

@@ -15,8 +15,9 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.results.outcomes import compare_with_expected
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.harness.results.run_result import RunResult, compare_with_expected
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,
     CampaignEvidence,

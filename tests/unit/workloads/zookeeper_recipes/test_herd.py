@@ -15,7 +15,7 @@ from weaklink.checker.zookeeper.recipes.herd_effect import expected_message_coun
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.summary import format_checks
-from weaklink.harness.results.run_result import CheckOutcome
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.workloads.zookeeper_recipes.lock import HerdOptions, herd
 
 

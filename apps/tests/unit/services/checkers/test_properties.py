@@ -21,7 +21,7 @@ from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok
 from weaklink.harness.report.plots.anomaly import compute_time_window
-from weaklink.harness.results.run_result import compare_with_expected
+from weaklink.harness.results.outcomes import compare_with_expected
 
 OPERATIONS = parse_custom_operations(
     {

@@ -19,8 +19,8 @@ from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.report.text.evidence import collect_evidence
+from weaklink.harness.results.outcomes import compare_all_with_expected
 from weaklink.harness.results.run_evidence import FaultCount
-from weaklink.harness.results.run_result import compare_all_with_expected
 
 
 def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:

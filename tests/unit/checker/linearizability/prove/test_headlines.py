@@ -14,7 +14,8 @@ from weaklink.checker.lookup import resolve_model
 from weaklink.checker.properties import WORKLOAD_CHECKERS
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.results.run_result import CheckOutcome, compare_with_expected, format_headline
+from weaklink.harness.results.headlines import format_headline
+from weaklink.harness.results.outcomes import CheckOutcome, compare_with_expected
 
 
 def check_invalid(model: str, *parts: list[Any]) -> CheckResult:

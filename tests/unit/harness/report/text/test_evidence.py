@@ -20,8 +20,8 @@ from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
 from weaklink.harness.report.text.evidence import collect_evidence, describe_faults
 from weaklink.harness.report.text.junit import write_junit_xml
+from weaklink.harness.results.outcomes import compare_all_with_expected
 from weaklink.harness.results.run_evidence import FaultCount
-from weaklink.harness.results.run_result import compare_all_with_expected
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 

@@ -34,7 +34,7 @@ from weaklink.harness.report.text.failure_report import (
     ReportedNodeState,
     ShrinkSummary,
 )
-from weaklink.harness.results.run_result import compare_with_expected
+from weaklink.harness.results.outcomes import compare_with_expected
 from weaklink.harness.search.shrink.shrinker import describe_removals
 
 PLAN = Plan(

@@ -9,7 +9,8 @@ from weaklink.harness.report.text.verdicts import (
     format_heading,
     summarize_verdicts,
 )
-from weaklink.harness.results.run_result import CheckOutcome, format_headline
+from weaklink.harness.results.headlines import format_headline
+from weaklink.harness.results.outcomes import CheckOutcome
 
 VIOLATION_MESSAGE = "n2 is broken; the run was stopped there, at 6.278 s"
 NOT_HEALED_MESSAGE = "packet was never healed"

@@ -6,7 +6,7 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
-from weaklink.harness.results.run_result import CheckOutcome
+from weaklink.harness.results.outcomes import CheckOutcome
 
 
 def make_plan(bug: str = "", workload_bug: str = "") -> Plan:

@@ -26,8 +26,8 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.results.outcomes import failure_signatures
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.results.run_result import failure_signatures
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
