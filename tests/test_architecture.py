@@ -447,10 +447,10 @@ EXTERNAL_PHRASES = {
     ("apps/intercept/protocols/sql.py", "ON DUPLICATE KEY"),
     ("apps/compose/loader.py", "not found"),  # Compose, about an env file.
     ("apps/simulation/host.py", "most recent"),  # A stack dump from Python.
-    ("harness/report/attribution.py", "is in use"),  # A node's log.
-    ("harness/report/attribution.py", "no space left"),
-    ("harness/report/attribution.py", "out of memory"),
-    ("harness/report/attribution.py", "too many open files"),
+    ("harness/results/attribution.py", "is in use"),  # A node's log.
+    ("harness/results/attribution.py", "no space left"),
+    ("harness/results/attribution.py", "out of memory"),
+    ("harness/results/attribution.py", "too many open files"),
 }
 
 

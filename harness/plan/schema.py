@@ -43,6 +43,7 @@ from weaklink.harness.plan.kind import STANDARD_KIND, PlanKind
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 from weaklink.harness.plan.yaml_source import FieldOverride, PlanNode
+from weaklink.nemesis.catalog import MAINTENANCE
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
@@ -826,3 +827,12 @@ def _to_yaml_data(value: Any, variables: Mapping[tuple[str, str], str], field: s
     if isinstance(value, str):
         return value.replace("${", "$${")
     return value
+
+
+def find_tasks_by_package(plan: Plan) -> dict[str, str]:
+    """Return the task of each `maintenance` fault, by the fault's name in the history."""
+    return {
+        package: spec.options["task"]
+        for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
+        if spec.name == MAINTENANCE.name
+    }

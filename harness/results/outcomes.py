@@ -41,6 +41,8 @@ EVIDENCE_CHECK = "evidence"
 # Has the gaps that belong to no other check. A run without such gaps does not have this check.
 COMPLETENESS_CHECK = "completeness"
 FAULTS_CHECK = "faults-applied"
+INVARIANTS_CHECK = "invariants"
+NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # Checks of what the nodes report.
 
 # A plan's `expect`: by check, a verdict or the names of the violations that it must find.
 Expectations = Mapping[str, str | tuple[str, ...]]

@@ -11,6 +11,7 @@ from weaklink.checker.interface import CheckResult, Verdict, ViolationAlarm
 from weaklink.checker.run import node_reports
 from weaklink.harness.analysis.recovery_times import RecoveryTimes, measure_recovery_times
 from weaklink.harness.analysis.time_use import TimeUse, divide_run_clock
+from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
@@ -34,7 +35,6 @@ from weaklink.harness.report.text.warnings import (
     warn_duplicate_deliveries,
     warn_lost_majority,
     warn_unchecked_reads,
-    warn_uniform_failures,
     warn_weak_reads,
 )
 from weaklink.harness.results.headlines import format_headline

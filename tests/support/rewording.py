@@ -138,7 +138,7 @@ def _live_plans() -> dict[str, Any]:
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     from weaklink.harness.executors.execution import run_catching_errors
     from weaklink.harness.plan.parser import read_plan
-    from weaklink.harness.report import attribution
+    from weaklink.harness.results import attribution
     from weaklink.harness.run.options import Retention, RunOptions
 
     checked: list[Any] = []
@@ -187,7 +187,7 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
 
 def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[str, Any]:
     from weaklink.harness.base.run_notes import NoteCode
-    from weaklink.harness.report import attribution
+    from weaklink.harness.results import attribution
     from weaklink.harness.results.headlines import format_headline
     from weaklink.harness.results.outcomes import failure_signatures, primary_failures
 

@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote, find_nondeterminism_codes
 from weaklink.harness.cli.commands.check import parse_gap_codes
 from weaklink.harness.plan.parser import PlanDraft
-from weaklink.harness.report.attribution import attribute_error
+from weaklink.harness.results.attribution import attribute_error
 
 PAGE = (ROOT / "apps/docs/reference/codes.md").read_text()
 ENUMS = (AppFindingCode, AppGapCode, AppErrorCode, AppNoteCode)

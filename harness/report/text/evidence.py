@@ -22,7 +22,7 @@ from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.text import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
-from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names
+from weaklink.harness.plan.schema import SERVICES, Plan, find_tasks_by_package, list_package_names
 from weaklink.harness.report.text.coverage_table import (
     describe_exclusions,
     tabulate_episodes,
@@ -117,15 +117,6 @@ def _describe_longest_outage(history: History, availability: Mapping[str, Any]) 
     middle = availability.get("longest_from_ns", 0) + availability["longest_ns"] // 2
     episode = find_episode_at(find_episodes(history), middle)
     return f"{text} ({episode.title})" if episode else text
-
-
-def find_tasks_by_package(plan: Plan) -> dict[str, str]:
-    """Return the task of each `maintenance` fault, by the fault's name in the history."""
-    return {
-        package: spec.options["task"]
-        for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
-        if spec.name == MAINTENANCE.name
-    }
 
 
 def _describe_failed_attempts(plan: Plan, history: History) -> dict[str, str]:

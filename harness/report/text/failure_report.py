@@ -36,8 +36,6 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
-from weaklink.harness.report import attribution as blame
-from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.proof_steps import name_anomaly_ops
 from weaklink.harness.report.proof_text import format_op_label
@@ -62,11 +60,9 @@ from weaklink.harness.report.text.failure_faults import (
 from weaklink.harness.report.text.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.report.text.log_selection import select_lines_around, select_outage_lines
 from weaklink.harness.report.text.stacks import ReportedStacks, select_stacks
-from weaklink.harness.report.text.warnings import (
-    INVARIANTS_CHECK,
-    describe_seeded_bugs,
-    has_invariant_violation,
-)
+from weaklink.harness.report.text.warnings import describe_seeded_bugs, has_invariant_violation
+from weaklink.harness.results import attribution as blame
+from weaklink.harness.results.attribution import FailureAttribution
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
 from weaklink.harness.results.headlines import (
     capitalize_sentence,
@@ -75,7 +71,7 @@ from weaklink.harness.results.headlines import (
     format_headline,
 )
 from weaklink.harness.results.node_logs import LogLine, read_all_logs, separate_stack_dumps
-from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
+from weaklink.harness.results.outcomes import INVARIANTS_CHECK, CheckOutcome, primary_failures
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_directory import (
     BUNDLE_FILE,

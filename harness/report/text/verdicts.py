@@ -14,8 +14,6 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.report.text.warnings import (
-    INVARIANTS_CHECK,
-    NODE_REPORT_CHECKS,
     explain_outcome,
     has_invariant_violation,
     is_unknown_from_early_stop,
@@ -26,7 +24,13 @@ from weaklink.harness.results.headlines import (
     describe_outcome,
     format_headline,
 )
-from weaklink.harness.results.outcomes import COMPLETENESS_CHECK, EVIDENCE_CHECK, CheckOutcome
+from weaklink.harness.results.outcomes import (
+    COMPLETENESS_CHECK,
+    EVIDENCE_CHECK,
+    INVARIANTS_CHECK,
+    NODE_REPORT_CHECKS,
+    CheckOutcome,
+)
 
 # Checks of the run itself. The summary mentions them only if their verdict is unexpected.
 AUXILIARY_CHECKS = (

@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.analysis.ledger import get_ledger
+from weaklink.harness.analysis.uniform_failures import format_error_line
 from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.clients.served import Outcome
 from weaklink.harness.history.formatting import READ_OPS
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import FAIL, OK, Op
+from weaklink.harness.history.op import FAIL, OK
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.interfaces.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
+from weaklink.harness.results.outcomes import INVARIANTS_CHECK, CheckOutcome, primary_failures
 from weaklink.nemesis.actions import KILL_POINT
 from weaklink.nemesis.recorded.intervals import (
     find_fault_intervals,
@@ -30,9 +28,6 @@ from weaklink.nemesis.recorded.intervals import (
     nemesis_events,
 )
 
-INVARIANTS_CHECK = "invariants"
-NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # Checks of what the nodes report.
-MIN_SAMPLE_SIZE = 10  # Fewer operations with the same outcome are not suspicious.
 MIN_QUORUM_LOSS = SECOND // 2  # A shorter loss of quorum is not reported.
 MIN_FAULT_DELAY = 10 * MS  # A shorter delay appears only in the history and the table of faults.
 
@@ -115,67 +110,6 @@ def explain_outcome(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome])
     )
 
 
-def warn_uniform_failures(history: History) -> list[RunNote]:
-    """Return notes on patterns that suggest misconfigured clients rather than a system bug.
-
-    The patterns are: all operations of one type failed, all operations through one node failed, or
-    every read was empty although writes succeeded.
-    """
-    by_f: dict[str, list[Op]] = defaultdict(list)
-    by_node: dict[str, list[Op]] = defaultdict(list)
-    ledger = get_ledger(history)
-    for request in ledger.requests:
-        completion = request.call.completion
-        # The refusal of a conditional operation looks like a rejection.
-        is_refused = request.outcome is Outcome.REFUSED or (
-            request.outcome is Outcome.REJECTED and ledger.is_refusal(request)
-        )
-        if completion is not None and not is_refused:
-            by_f[completion.f].append(completion)
-            if completion.node:
-                by_node[completion.node].append(completion)
-
-    notes = [
-        RunNote(NoteCode.OPERATION_ALWAYS_FAILED, f"every {f} failed: {reason}")
-        for f, ops in by_f.items()
-        if (reason := _describe_if_all_failed(ops))
-    ]
-    failed_nodes = {
-        node: reason for node, ops in by_node.items() if (reason := _describe_if_all_failed(ops))
-    }
-    if len(failed_nodes) < len(by_node):
-        notes += [
-            RunNote(
-                NoteCode.NODE_ALWAYS_FAILED,
-                f"every operation through {node} failed: {failed_nodes[node]}",
-            )
-            for node in sorted(failed_nodes)
-        ]
-
-    reads = [op for op in by_f["read"] if op.type == OK]
-    writes = [op for op in by_f["write"] if op.type == OK]
-    if min(len(reads), len(writes)) >= MIN_SAMPLE_SIZE and all(op.value is None for op in reads):
-        message = (
-            f"all {len(reads)} reads found nothing, though {len(writes)} writes were "
-            "acknowledged: check that clients read and write the same location"
-        )
-        notes.append(RunNote(NoteCode.READS_ALWAYS_EMPTY, message))
-    return notes + _warn_undeclared_mismatches(by_f["cas"])
-
-
-def _warn_undeclared_mismatches(completions: Sequence[Op]) -> list[RunNote]:
-    """Return a note if compare-and-sets seem to find other values, but none is recorded so."""
-    codes = [str(op.code) for op in completions]
-    rejections = [code for code in codes if code in ("status-409", "status-412", "refused")]
-    if len(rejections) < MIN_SAMPLE_SIZE or "precondition-failed" in codes:
-        return []
-    message = (
-        f"{len(rejections):,} compare-and-sets got `{rejections[0]}`; if that means that the value "
-        "differed, declare it with `client.mismatch_if`, so that it is checked"
-    )
-    return [RunNote(NoteCode.MISMATCH_NOT_DECLARED, message)]
-
-
 def find_unparsed_reads(history: History) -> list[Call]:
     """Return the reads that got a malformed response, which no checker could examine.
 
@@ -193,7 +127,7 @@ def describe_unparsed_reads(reads: Sequence[Call]) -> str:
     subject = "1 read was" if len(reads) == 1 else f"{len(reads)} reads were"
     error = reads[0].last_op.error
     first_error = truncate_middle(
-        _format_error(error[1:] if isinstance(error, (list, tuple)) else error)
+        format_error_line(error[1:] if isinstance(error, (list, tuple)) else error)
     )
     return (
         f"{subject} not checked, because the client could not parse a value from the response: "
@@ -318,20 +252,6 @@ def warn_delayed_faults(history: History) -> list[RunNote]:
     if len(late) > 1:
         message += f" (the longest of {len(late)} delays)"
     return [RunNote(NoteCode.FAULT_DELAYED, message)]
-
-
-def _describe_if_all_failed(ops: Sequence[Op]) -> str:
-    """Return the two most common errors of `ops`, or "" if any succeeded or there are too few."""
-    if len(ops) < MIN_SAMPLE_SIZE or any(op.type == OK for op in ops):
-        return ""
-    errors = Counter(_format_error(op.error) for op in ops).most_common(2)
-    return "; ".join(f"{count} with {error}" for error, count in errors)
-
-
-def _format_error(error: Any) -> str:
-    """Format an operation's error, a tag or a list of a tag and details, as one line."""
-    text = ": ".join(map(str, error)) if isinstance(error, (list, tuple)) else str(error)
-    return " ".join(text.split())
 
 
 class RenderErrorLog:

@@ -16,7 +16,7 @@ from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import run_catching_errors
 from weaklink.harness.plan.overrides import PlanOverrides
-from weaklink.harness.report.attribution import MACHINE, attribute_error
+from weaklink.harness.results.attribution import MACHINE, attribute_error
 from weaklink.harness.run.options import RunOptions
 
 pytestmark = pytest.mark.quick

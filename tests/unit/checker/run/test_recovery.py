@@ -15,6 +15,7 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.harness.analysis.ledger import get_ledger
+from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build import generators
 from weaklink.harness.build.build import assemble_test, load_plan
@@ -22,7 +23,6 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.harness.interfaces.driver import DumpStacksCommand
 from weaklink.harness.interfaces.service_check import RunStage
-from weaklink.harness.report.text.warnings import warn_uniform_failures
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import make_failing_run
 

@@ -5,14 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.builders.histories import build_history, fault_op, ok_op as answered
+from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, invoke, ok
-from weaklink.harness.report.text.warnings import (
-    warn_lost_majority,
-    warn_unchecked_reads,
-    warn_uniform_failures,
-)
+from weaklink.harness.report.text.warnings import warn_lost_majority, warn_unchecked_reads
 
 
 def make_history(last_read_value: Any, *, writes_succeed: bool = True) -> History:

@@ -15,6 +15,7 @@ from msgspec import Struct
 from weaklink.checker.interface import Anomaly, Verdict
 from weaklink.checker.proof.findings import FindingCode, find_crash_time
 from weaklink.checker.proof.gaps import GapCode
+from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -23,14 +24,14 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
-from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
-from weaklink.harness.report.text.evidence import find_tasks_by_package
-from weaklink.harness.report.text.warnings import (
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan, find_tasks_by_package
+from weaklink.harness.results.outcomes import (
+    END_OF_RUN_CHECKS,
+    EVIDENCE_CHECK,
     INVARIANTS_CHECK,
     NODE_REPORT_CHECKS,
-    warn_uniform_failures,
+    CheckOutcome,
 )
-from weaklink.harness.results.outcomes import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
 from weaklink.nemesis.catalog import FILL_DISK, FaultType
 from weaklink.nemesis.recorded.intervals import nemesis_events
 
