@@ -57,7 +57,6 @@ from weaklink.checker.base.violation import (
     result_for_invalid_keys,
 )
 from weaklink.checker.interface import (
-    Anomaly,
     CheckBudget,
     CheckResult,
     CheckStages,
@@ -84,6 +83,7 @@ from weaklink.checker.linearizability.prove.provers import explain_key
 from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.text import pluralize
@@ -280,15 +280,17 @@ class _KeyStalenessCheck:
         reads = {history.op_index(op.op_id) for op in self._ops if op.f == "read"}
         allowance = f" Reads may be only {format_duration(bound)} behind."
         edges = tuple(
-            replace(edge, label=edge.label + allowance)
-            if edge.kind == "rt" and edge.target in reads
+            replace(edge, reason=edge.reason + allowance)
+            if edge.kind == "rt" and edge.target.op in reads
             else edge
-            for edge in base_anomaly.edges
+            for edge in base_anomaly.proof.cycle
         )
         sentence = (
             f"{base_anomaly.description}; reads may be at most {format_duration(bound)} behind"
         )
-        return replace(base_anomaly, description=sentence, edges=edges)
+        return replace(
+            base_anomaly, description=sentence, proof=replace(base_anomaly.proof, edges=edges)
+        )
 
     def _explain_version_bound(
         self, verdict: KeyVerdict, max_versions: int, budget: CheckBudget
@@ -312,7 +314,7 @@ class _KeyStalenessCheck:
             return replace(
                 base_anomaly,
                 description=f"{base_anomaly.description}; {limit_text}",
-                notes=(argument, *base_anomaly.notes),
+                proof=replace(base_anomaly.proof, notes=(argument, *base_anomaly.proof.notes)),
             )
 
         newer, older = conflict.ops[:2]  # `newer` returned before `older` was called.
@@ -387,7 +389,7 @@ class _KeyStalenessCheck:
         anomaly, find_linearizations = explain_key(
             self._history, model, self.name, ops, verdict, budget, stale_suffix
         )
-        return replace(anomaly, partial_linearizations=find_linearizations())
+        return replace(anomaly, proof=replace(anomaly.proof, exhibits=find_linearizations()))
 
     def _build_rule_anomaly(
         self, rule: ConsistencyRule, explanation: ViolationExplanation, culprit: Operation

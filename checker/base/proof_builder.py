@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
-from weaklink.checker.interface import DependencyEdge, QuotedLogEntry, name_operations
+from weaklink.checker.proof.exhibits import Exhibit
+from weaklink.checker.proof.proof import ProofEdge, name_operations
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
@@ -28,7 +29,7 @@ class ProofBuilder:
     Attributes:
         notes: Sentences that state what the proof needs apart from its operations and events.
         events: The events to draw.
-        log_entries: The entries of the servers' logs to draw.
+        exhibits: What else to draw, such as entries of the servers' logs.
     """
 
     def __init__(
@@ -36,12 +37,12 @@ class ProofBuilder:
     ) -> None:
         self.notes: list[str] = []
         self.events: list[Op] = []
-        self.log_entries: list[QuotedLogEntry] = []
+        self.exhibits: list[Exhibit] = []
         self._culprit = culprit
         self._related = [call for call in related if call and call is not culprit]
         self._names = name_operations(call.invoke.index for call in (culprit, *related) if call)
         self._position_noun = position_noun
-        self._edges: list[DependencyEdge] = []
+        self._edges: list[ProofEdge] = []
         self._position_labels: dict[int, str] = {}
         self._session_labels: dict[int, str] = {}
 
@@ -90,24 +91,24 @@ class ProofBuilder:
         source: Call | Op,
         target: Call | Op,
         kind: str,
-        label: str,
+        reason: str,
         evidence: Iterable[Call | Op] = (),
     ) -> None:
         """Add the next edge of the cycle. The arguments are those of `make_edge`."""
-        self._edges.append(make_edge(source, target, kind, label, evidence))
+        self._edges.append(make_edge(source, target, kind, reason, evidence))
 
     def add_real_time(self, first: Call, second: Call) -> None:
         """Add the edge which says that `first` returned before `second` was invoked."""
-        label = f"{self.name(first)} finished before {self.name(second)} began."
-        self.add_edge(first, second, "rt", label)
+        reason = f"{self.name(first)} finished before {self.name(second)} began."
+        self.add_edge(first, second, "rt", reason)
 
     def add_log_order(self, first: Call, second: Call) -> None:
         """Add the edge which says that `first` has a lower position in the log than `second`."""
-        label = (
+        reason = (
             f"{self.name(first)} took effect at {self.cite_position(first)}, and "
             f"{self.name(second)} later, at {self.cite_position(second)}."
         )
-        self.add_edge(first, second, self._position_noun, label)
+        self.add_edge(first, second, self._position_noun, reason)
 
     def note_shared_position(self, first: Call, second: Call, objection: str) -> None:
         """State that two operations have the same position in the log, so neither is first.
@@ -121,7 +122,14 @@ class ProofBuilder:
         )
         self.notes.append(objection)
 
-    def build(self, rule: ConsistencyRule, message: str, **fields: Any) -> Violation:
+    def build(
+        self,
+        rule: ConsistencyRule,
+        message: str,
+        *,
+        exhibits: Iterable[Exhibit] = (),
+        **fields: Any,
+    ) -> Violation:
         """Return the violation of `rule` that this proof shows. `fields` are its other fields."""
         return Violation(
             rule,
@@ -132,6 +140,6 @@ class ProofBuilder:
             notes=self.notes,
             position_labels=sorted((self._position_labels | self._session_labels).items()),
             events=self.events,
-            log_entries=self.log_entries,
+            exhibits=[*self.exhibits, *exhibits],
             **fields,
         )

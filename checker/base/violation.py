@@ -9,25 +9,19 @@ builds its anomalies in checker/linearizability/prove.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
-from weaklink.checker.interface import (
-    Anomaly,
-    CheckResult,
-    ClientPeriod,
-    DependencyEdge,
-    ProofStatement,
-    QuotedLogEntry,
-    Verdict,
-    name_operations,
-)
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import Exhibit
 from weaklink.checker.proof.findings import BaseFindingCode, Finding
-from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.checker.proof.proof import Blame, Proof, ProofEdge, ProofVertex, name_operations
+from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
@@ -68,29 +62,27 @@ class Violation(Struct, frozen=True):
         message: A description of what happened.
         culprit: The offending operation, if there is one.
         related: The other operations that demonstrate the violation, and no more.
-        edges: One cycle through these operations, or nothing. See `Anomaly.edges`.
+        edges: One cycle through these operations, or nothing. See `Proof.edges`.
         detected_at: The position in `history.ops` at which the violation became evident, or -1. A
             watch event at this position is plotted too.
-        notes: See `Anomaly.notes`.
+        notes: See `Proof.notes`.
         lost_write: An acknowledged operation whose effect was lost.
         all_keys: Whether the violation spans keys, so that its plot is not named after one.
-        position_labels: See `Anomaly.position_labels`.
-        similar_ops: See `Anomaly.similar_ops`.
+        position_labels: Pairs of an index in the history and its `ProofVertex.position`.
+        similar_ops: The indices of the related operations that are wrong in the same way.
         kind: See `Anomaly.kind`.
         fields: Additional fields for the finding.
-        op_names: See `Anomaly.op_names`.
-        proof: See `Anomaly.proof`.
+        op_names: The name of each operation by index, if the proof does not use letters.
         remedy: See `Finding.remedy`.
         events: The events that the proof uses or that explain it, such as a session's expiry.
-        client_periods: See `Anomaly.client_periods`.
-        log_entries: See `Anomaly.log_entries`.
+        exhibits: See `Proof.exhibits`.
     """
 
     rule: ConsistencyRule
     message: str
     culprit: Call | None = None
     related: Sequence[Call] = ()
-    edges: Sequence[DependencyEdge] = ()
+    edges: Sequence[ProofEdge] = ()
     detected_at: int = -1
     notes: Sequence[str] = ()
     lost_write: Call | None = None
@@ -99,17 +91,15 @@ class Violation(Struct, frozen=True):
     similar_ops: Sequence[int] = ()
     kind: str = ""
     fields: Mapping[str, Any] = {}
-    op_names: Sequence[tuple[int, str]] = ()
-    proof: Sequence[ProofStatement] = ()
+    op_names: Mapping[int, str] = {}
     remedy: str = ""
     events: Sequence[Op] = ()
-    client_periods: Sequence[ClientPeriod] = ()
-    log_entries: Sequence[QuotedLogEntry] = ()
+    exhibits: Sequence[Exhibit] = ()
 
     @property
     def is_plottable(self) -> bool:
-        """Whether the violation has an operation, an event or a log entry to draw."""
-        return bool(self.culprit or self.events or self.log_entries)
+        """Whether the violation has an operation, an event or an exhibit to draw."""
+        return bool(self.culprit or self.events or self.exhibits)
 
     @property
     def finding(self) -> Finding:
@@ -232,7 +222,7 @@ def with_remaining_count(
     "keys". A count of 0 adds nothing.
     """
     suffix = remaining_suffix(count, singular, plural)
-    return replace(result, message=result.anomalies[0].description + suffix)
+    return replace(result, message=result.anomalies[0].message + suffix)
 
 
 def remaining_suffix(count: int, singular: str, plural: str) -> str:
@@ -243,109 +233,109 @@ def remaining_suffix(count: int, singular: str, plural: str) -> str:
 def build_anomaly(
     history: History, violation: Violation, faults: Sequence[FaultInterval]
 ) -> Anomaly:
-    """Convert a violation to an Anomaly, which holds the operations and edges to plot.
-
-    The violation must be plottable. If one of `faults` was active at the time of its operations or
-    events, the description ends by naming that fault.
-    """
+    """Convert a plottable violation to an Anomaly, and relate it to the run's `faults`."""
     culprit = violation.culprit
-    detected_at = violation.detected_at
     calls = [call for call in (*violation.related, culprit) if call]
     detected_time = culprit.end_time if culprit else 0
-    observations = {event.index for event in violation.events}
-    violating_event = None
-    if detected_at >= 0:
-        detection = history.ops[detected_at]
-        detected_time = max(detected_time, detection.time)
-        if detection.process == WATCH:
-            observations.add(history.op_index(detected_at))
-        if detection.f == "watch" and not detection.is_client:
-            violating_event = history.op_index(detected_at)
-
+    if violation.detected_at >= 0:
+        detected_time = max(detected_time, history.ops[violation.detected_at].time)
     event_times = [event.time for event in violation.events]
     start = min([call.invoke.time for call in calls] + event_times, default=detected_time)
     end = max([detected_time, *(call.end_time for call in calls), *event_times])
-    key = UNSET if violation.all_keys or culprit is None else culprit.invoke.key
-    indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
 
-    until = None
-    if not calls and not observations:  # The logs do not show when they went wrong.
-        fault_suffix = ""
-    elif violation.lost_write is None:
+    vertices = (*_make_op_vertices(violation, calls), *_make_event_vertices(history, violation))
+    description = violation.message
+    fault_context = ""
+    next_fault_time = None
+    if lost_write := violation.lost_write:
+        description += _describe_acknowledgement(lost_write, timed=history.is_timed)
+        fault_text, next_fault_time = format_faults_around_ack(
+            faults, lost_write.end_time, lost_write.last_op.node
+        )
+        fault_context = fault_text if history.is_timed else ""
+    elif vertices:  # Logs alone do not show when they went wrong.
         node = culprit.invoke.node if culprit else UNSET
-        fault_suffix = format_fault_context(
+        fault_context = format_fault_context(
             faults, start, detected_time, node=node, timed=history.is_timed
         )
-    else:
-        fault_suffix, until = _describe_acknowledgement(
-            violation.lost_write, faults, timed=history.is_timed
-        )
 
+    proof = Proof(
+        vertices,
+        tuple(edge for edge in violation.edges if edge.source != edge.target or not edge.kind),
+        tuple(violation.notes),
+        tuple(violation.exhibits),
+        violation.rule.name,
+    )
+    key = UNSET if violation.all_keys or culprit is None else culprit.invoke.key
     return Anomaly(
-        description=violation.message + fault_suffix,
-        violating_op=culprit.invoke.index if culprit else None,
-        violating_event=violating_event,
-        fault_context=fault_suffix if violation.lost_write is None else "",
-        counterexample=indices,
+        description,
+        proof,
         window=(start, end),
-        edges=tuple(edge for edge in violation.edges if edge.source != edge.target),
         key=None if key is UNSET else key,
-        observations=tuple(sorted(observations)),
-        violation_label=violation.rule.name,
-        position_labels=tuple(violation.position_labels),
-        notes=tuple(violation.notes),
-        kind=violation.kind,
-        plot_until=until,
-        similar_ops=tuple(violation.similar_ops),
         headline=violation.rule.headline,
         finding=violation.finding,
-        op_names=tuple(violation.op_names),
-        proof=tuple(violation.proof),
-        client_periods=tuple(violation.client_periods),
-        log_entries=tuple(violation.log_entries),
+        kind=violation.kind,
+        fault_context=fault_context,
+        next_fault_time=next_fault_time,
     )
 
 
-def _describe_acknowledgement(
-    lost_write: Call, faults: Sequence[FaultInterval], *, timed: bool
-) -> tuple[str, Nanos | None]:
-    """Describe when and through which node a lost write was acknowledged.
+def _make_op_vertices(violation: Violation, calls: Iterable[Call]) -> Iterator[ProofVertex]:
+    names = violation.op_names or name_operations(call.invoke.index for call in calls)
+    positions = dict(violation.position_labels)
+    blame = dict.fromkeys(violation.similar_ops, Blame.SIMILAR)
+    if violation.culprit:
+        blame[violation.culprit.invoke.index] = Blame.CULPRIT
+    for index, name in names.items():
+        yield ProofVertex(index, name, blame.get(index, Blame.NONE), positions.get(index, ""))
 
-    Returns text to append to a message, and the start time of the next fault, or None. The text
-    includes times only if `timed` is true.
-    """
+
+def _make_event_vertices(history: History, violation: Violation) -> Iterator[ProofVertex]:
+    """Yield the cited events, and the watch event that revealed the violation, if any."""
+    positions = dict(violation.position_labels)
+    blame = {event.index: Blame.NONE for event in violation.events}
+    if violation.detected_at >= 0:
+        detection = history.ops[violation.detected_at]
+        if detection.process == WATCH:
+            index = history.op_index(violation.detected_at)
+            blame[index] = Blame.CULPRIT if detection.f == "watch" else Blame.NONE
+    for index in sorted(blame):
+        yield ProofVertex(index, "", blame[index], positions.get(index, ""))
+
+
+def _describe_acknowledgement(lost_write: Call, *, timed: bool) -> str:
+    """Return a clause that says through which node a lost write was acknowledged, and when."""
     node = lost_write.last_op.node
-    fault_text, until = format_faults_around_ack(faults, lost_write.end_time, node)
     node_text = "" if node is UNSET else f" through {node}"
-    time_text = f" at {format_duration(lost_write.end_time)}{fault_text}" if timed else ""
+    time_text = f" at {format_duration(lost_write.end_time)}" if timed else ""
     request_text = formatting.describe_call(lost_write).request_text
-    return f"; {request_text} was acknowledged{node_text}{time_text}", until
+    return f"; {request_text} was acknowledged{node_text}{time_text}"
 
 
 def make_edge(
     source: Call | Op,
     target: Call | Op,
     kind: str,
-    label: str = "",
+    reason: str = "",
     evidence: Iterable[Call | Op] = (),
-) -> DependencyEdge:
+) -> ProofEdge:
     """Create an arrow of a proof, which states that `source` must precede `target`.
 
     Args:
         source: The earlier operation, or an event in `Violation.events`.
         target: The later operation or event.
         kind: A key of `EDGE_KINDS`, such as "rt" (real time) or "wr" (reads-from).
-        label: The reason, in whole sentences. It may use the letters from `name_calls`.
+        reason: Why, in whole sentences. It may use the letters from `name_calls`.
         evidence: The other operations or events that force this order.
     """
-    return DependencyEdge(
-        _find_index(source), _find_index(target), kind, label, tuple(map(_find_index, evidence))
+    return ProofEdge.between(
+        _find_index(source), _find_index(target), kind, reason, map(_find_index, evidence)
     )
 
 
 def make_missed_element_cycle(
     known: Call, read: Call, element: str, permanence: str = "Elements are never removed"
-) -> tuple[DependencyEdge, DependencyEdge]:
+) -> tuple[ProofEdge, ProofEdge]:
     """Create the cycle for a read that lacks an element. Its two calls are the counterexample.
 
     Args:

@@ -348,7 +348,10 @@ def _explain_keys(
         yield replace(result, omitted=omitted, omitted_because=limit)
         return
     yield replace(result, omitted=(Detail.PARTIAL_LINEARIZATIONS,))
-    anomalies = (replace(anomaly, partial_linearizations=find()) for anomaly, find in explained)
+    anomalies = (
+        replace(anomaly, proof=replace(anomaly.proof, exhibits=find()))
+        for anomaly, find in explained
+    )
     result = replace(result, anomalies=tuple(anomalies))
     if limit := budget.exceeded_limit():
         result = replace(result, omitted=(Detail.PARTIAL_LINEARIZATIONS,), omitted_because=limit)

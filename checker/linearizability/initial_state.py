@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.interface import Anomaly, CheckBudget, Verdict
+from weaklink.checker.interface import CheckBudget, Verdict
 from weaklink.checker.models import MODELS
 from weaklink.checker.models.base import (
     MODEL_MEMBERS,
@@ -19,6 +19,7 @@ from weaklink.checker.models.base import (
     find_invalid_op,
 )
 from weaklink.checker.models.kv import STRING_MODEL_NAMES
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
@@ -167,7 +168,7 @@ def initial_value_hints(
     value rechecks part of the history, within `budget`.
     """
     name, _, argument = model_spec.partition(":")
-    culprit = anomalies[0].violating_op if anomalies else None
+    culprit = anomalies[0].proof.culprit if anomalies else None
     if (
         name not in MODELS_WITH_INITIAL_VALUE
         or culprit is None
@@ -186,7 +187,7 @@ def initial_value_hints(
     if end < 0 or history.ops[end].type != OK:
         return []
 
-    shown_keys = {value_key(history.ops[index].key) for index in anomalies[0].counterexample}
+    shown_keys = {value_key(history.ops[index].key) for index in anomalies[0].proof.ops}
     if len(shown_keys) > 1 and name not in MULTI_KEY_MODELS:
         return []  # The value came from another key.
 

@@ -1,4 +1,7 @@
 """What checkers report: findings, gaps, and anomalies with their proofs.
 
-This is a low layer. Drivers, the store and the reports import it, so it imports no checker.
+A `Finding` identifies a violation. An `Anomaly` adds its description and its `Proof`, which has the
+same form for every checker, and is all that the reports draw.
+
+This is a low layer. Drivers, saved results and reports import it, so it imports no checker.
 """

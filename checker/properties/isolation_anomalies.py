@@ -28,9 +28,10 @@ from weaklink.checker.base.violation import (
     make_edge,
     total_suffix,
 )
-from weaklink.checker.interface import CheckBudget, CheckResult, DependencyEdge, name_operations
+from weaklink.checker.interface import CheckBudget, CheckResult
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.proof import ProofEdge, name_operations
 from weaklink.checker.properties.per_key_base import (
     MAX_LISTED_ERRORS,
     NO_READS,
@@ -55,7 +56,7 @@ def _name_calls(*calls: Call) -> list[str]:
 
 def _make_order_edge(
     earlier: Call, later: Call, earlier_name: str, later_name: str
-) -> DependencyEdge | None:
+) -> ProofEdge | None:
     """Return the arrow for session or real-time order, or None if the calls have neither."""
     if not earlier.is_ok:
         return None

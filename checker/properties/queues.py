@@ -19,8 +19,8 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
-from weaklink.checker.interface import DependencyEdge
 from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.checker.properties.per_key_base import (
     IndependentChecker,
     KeyResult,
@@ -236,7 +236,7 @@ def _explain_lost_value(
     value = formatting.format_value(enqueue.invoke.value)
     message = f"{value}, which {format_process(enqueue)} had enqueued, was never dequeued"
     message += total_suffix(lost.total(), "such values")
-    edges: Sequence[DependencyEdge] = ()
+    edges: Sequence[ProofEdge] = ()
     notes = []
     if enqueue.end_time < empty_read.invoke.time and _is_never_removed(enqueue, calls):
         edges = make_missed_element_cycle(enqueue, empty_read, value, "No client dequeued it")

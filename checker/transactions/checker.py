@@ -44,7 +44,11 @@ from weaklink.checker.transactions.deletes import (
     is_affected_by_deletes,
     mark_certain_reads,
 )
-from weaklink.checker.transactions.explanation import AnomalyExplainer, get_cycle_kind
+from weaklink.checker.transactions.explanation import (
+    AnomalyExplainer,
+    get_cycle_kind,
+    identify_cycle,
+)
 from weaklink.checker.transactions.isolation_levels import (
     CAUSAL,
     LEVELS,
@@ -481,7 +485,7 @@ def _record_delete_results(
     if outcomes:
         data["unchecked_reads"] = max(outcome.unchecked_reads for outcome in outcomes.values())
     violations = [outcome.violation for outcome in outcomes.values() if outcome.violation]
-    return list({tuple(violation.edges): violation for violation in violations}.values())
+    return list({identify_cycle(violation): violation for violation in violations}.values())
 
 
 def _has_list_elements(txns: TransactionTable) -> bool:
@@ -584,7 +588,9 @@ def _explain_cycles(
         if level in levels and result.proof
         if violated.isdisjoint(implied_levels(level)[1:])
     ]
-    return list({(cycle.kind, *cycle.edges): cycle for cycle in reversed(cycles)}.values())[::-1]
+    return list(
+        {(cycle.kind, identify_cycle(cycle)): cycle for cycle in reversed(cycles)}.values()
+    )[::-1]
 
 
 def _explain_session_cycles(

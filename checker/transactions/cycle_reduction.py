@@ -64,8 +64,8 @@ class CycleReducer:
         explainer = AnomalyExplainer(self._txns)
         violation = explainer.explain_cycle(proof, level)
         mentioned = explainer.mentioned
-        is_smallest = len(mentioned) == len(violation.proof) == 2
-        if is_smallest or not violation.proof or len(mentioned) > MAX_TRANSACTIONS:
+        is_smallest = len(mentioned) == len(violation.edges) == 2
+        if is_smallest or not violation.edges or len(mentioned) > MAX_TRANSACTIONS:
             return violation
 
         checked = STRICT_SERIALIZABLE if level == LINEARIZABLE_KEYS else level
@@ -94,7 +94,7 @@ class CycleReducer:
 
 
 def _measure_size(violation: Violation) -> tuple[int, int]:
-    return len(violation.op_names), len(violation.proof)
+    return len(violation.op_names), len(violation.edges)
 
 
 class _DirectDependencies:

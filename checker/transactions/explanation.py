@@ -6,16 +6,16 @@ Alvaro, VLDB 2020).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from itertools import pairwise
 
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
-from weaklink.checker.interface import DependencyEdge, ProofStatement
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
     MONOTONIC_ATOMIC_VIEW,
@@ -267,10 +267,10 @@ class AnomalyExplainer:
             return step.rule == "skipped"
         return len(self._writer.find_ordering_read(step)[1]) < 2
 
-    def _summarize(self, statements: Sequence[ProofStatement]) -> str:
+    def _summarize(self, statements: Sequence[ProofEdge]) -> str:
         """Join the first statements, and add a legend such as "(T1 is process 3 at 2 s)"."""
         shown = statements[:MAX_STEPS_IN_MESSAGE]
-        text = "; ".join(statement.text for statement in shown)
+        text = "; ".join(statement.reason for statement in shown)
         if len(shown) < len(statements):
             text += (
                 f"; the cycle continues back to T1, and has {len(statements)} transactions in all"
@@ -288,17 +288,16 @@ class AnomalyExplainer:
                 legend.append(f"{name} is {format_process(call)}{when}")
         return f"{text} ({', '.join(legend)})"
 
-    def _add_proof(self, violation: Violation, proof: Sequence[ProofStatement]) -> Violation:
-        """Add the statements of `Anomaly.proof` to a violation, with the transactions they name."""
+    def _add_proof(self, violation: Violation, proof: Sequence[ProofEdge]) -> Violation:
+        """Add the edges of a proof to a violation, with the transactions they name."""
         calls = sorted(self._writer.calls.values(), key=completion_order)
         cycle = [statement for statement in proof if not statement.is_premise]
         return replace(
             violation,
             message=f"{violation.message}: {self._summarize(cycle)}",
             related=[call for call in calls if call != violation.culprit],
-            edges=[_make_edge(statement, proof) for statement in cycle if len(cycle) > 1],
-            op_names=tuple(self._writer.names.items()),
-            proof=proof,
+            edges=proof,
+            op_names=self._writer.names,
         )
 
     def _add_transactions(self, violation: Violation, proof: CycleProof) -> Violation:
@@ -321,6 +320,14 @@ class AnomalyExplainer:
 def get_cycle_kind(cycle: Violation) -> tuple[str, str]:
     """Return the anomaly name and the pattern of an explained cycle, as `classify_cycle` does."""
     return cycle.kind, cycle.fields["pattern"] or ""
+
+
+def identify_cycle(violation: Violation) -> Hashable:
+    """Return a key that is equal for explanations of the same cycle, whatever their levels."""
+    edges = [edge for edge in violation.edges if not edge.is_premise]
+    if len(edges) < 2:
+        return ()
+    return (*violation.op_names, *(edge.reason for edge in edges))
 
 
 def _choose_cycle_rule(anomaly: str, pattern: str, steps: Sequence[ProofStep]) -> ConsistencyRule:
@@ -362,14 +369,3 @@ def _make_violation(
     message = f"{anomaly} ({rule.name}), so not {level.format_name(is_plain=is_plain)}"
     fields = {"anomaly": anomaly, "pattern": pattern or None, "level": level.name}
     return Violation(rule, message, culprit, all_keys=True, kind=anomaly, fields=fields)
-
-
-def _make_edge(step: ProofStatement, proof: Sequence[ProofStatement]) -> DependencyEdge:
-    """Convert a step of a cycle to an edge, whose evidence is all that the step rests on."""
-    premises = list(step.premises)
-    for index in premises:  # The loop appends the premises that it finds.
-        premises += [other for other in proof[index].premises if other not in premises]
-    statements = (step, *(proof[index] for index in premises))
-    cited = {citation.op for statement in statements for citation in statement.citations}
-    evidence = tuple(sorted(cited - {step.source.op, step.target.op}))
-    return DependencyEdge(step.source.op, step.target.op, step.kind, step.text, evidence)

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.interface import CONFLICT, MicroOpCitation, ProofStatement
+from weaklink.checker.proof.proof import CONFLICT, Citation, ProofEdge
 from weaklink.checker.transactions.cycle_proof import ProofStep
 from weaklink.checker.transactions.micro_ops import INITIAL_WRITER, TransactionTable
 from weaklink.checker.transactions.reads_from import ReadAnomaly
@@ -50,7 +50,7 @@ class ProofWriter:
 
     def state_cycle(
         self, cycle: Sequence[ProofStep], readers: Collection[int] | None = None
-    ) -> list[ProofStatement]:
+    ) -> list[ProofEdge]:
         """Return a statement for each step of `cycle`, followed by those of their premises.
 
         `readers` are the transactions whose lists may show an order. The default is all.
@@ -83,7 +83,9 @@ class ProofWriter:
             )
             if self._rests_on_guess(step):
                 prefix = "suppose that" if step.rule == "guess" else "in the supposed order,"
-                statement = replace(statement, text=f"{prefix} {statement.text}", is_supposed=True)
+                statement = replace(
+                    statement, reason=f"{prefix} {statement.reason}", is_supposed=True
+                )
             statements.append(statement)
         return statements
 
@@ -123,7 +125,7 @@ class ProofWriter:
                 return True
         return False
 
-    def _state_step(self, step: ProofStep) -> ProofStatement:
+    def _state_step(self, step: ProofStep) -> ProofEdge:
         source = self._name(step.source)
         target = self._name(step.target)
         if step.kind in ("session", "time"):
@@ -138,19 +140,19 @@ class ProofWriter:
             return self._state_inferred_write_order(step, source, target)
         return self._state_append_order(step, source, target)
 
-    def _state_client_order(self, step: ProofStep, source: str, target: str) -> ProofStatement:
+    def _state_client_order(self, step: ProofStep, source: str, target: str) -> ProofEdge:
         txns = self._txns
-        earlier = MicroOpCitation(self._get_op_index(step.source))
-        later = MicroOpCitation(self._get_op_index(step.target))
+        earlier = Citation(self._get_op_index(step.source))
+        later = Citation(self._get_op_index(step.target))
         if step.kind == "session":
             text = f"the same client ran {source} before {target}"
-            return ProofStatement(text, "process", earlier, later)
+            return ProofEdge(earlier, later, "process", text)
         gap = txns.get_call(step.target).invoke.time - txns.get_call(step.source).end_time
         when = f"{format_duration(gap)} " if txns.history.is_timed else ""
         text = f"{source} had returned {when}before {target} was called"
-        return ProofStatement(text, "rt", earlier, later)
+        return ProofEdge(earlier, later, "rt", text)
 
-    def _state_read_dependency(self, step: ProofStep, source: str) -> ProofStatement:
+    def _state_read_dependency(self, step: ProofStep, source: str) -> ProofEdge:
         read = self._find_step_read(step)
         write = self._find_write(step.source, step.key, self._get_version(read))
         elements = self._locate_foreign_elements(read)[-1:]
@@ -160,29 +162,27 @@ class ProofWriter:
         elif self._txns.is_list_append:
             origin = f"with {source}'s {self._format(write)}"
         text = f"{self._describe_read(read, elements)}, {origin}"
-        return ProofStatement(text, "wr", self._cite(write), self._cite(read, elements))
+        return ProofEdge(self._cite(write), self._cite(read, elements), "wr", text)
 
-    def _state_anti_dependency(self, step: ProofStep, target: str) -> ProofStatement:
+    def _state_anti_dependency(self, step: ProofStep, target: str) -> ProofEdge:
         read = self._find_step_read(step)
         text = self._describe_read(read)
         if (missed := self._find_missed_append(step)) is not None:
             text += f", without {target}'s {self._format(missed)}"
-            return ProofStatement(text, "rw", self._cite(read), self._cite(missed))
+            return ProofEdge(self._cite(read), self._cite(missed), "rw", text)
         write = self.list_writes(step.target, step.key)[-1]
         missed_text = f"without seeing {target}'s {self._describe_write(write)}"
         if step.writer == INITIAL_WRITER:
-            return ProofStatement(
-                f"{text}, {missed_text}", "rw", self._cite(read), self._cite(write)
-            )
+            return ProofEdge(self._cite(read), self._cite(write), "rw", f"{text}, {missed_text}")
         writer = self._name(step.writer)
         seen = self._find_write(step.writer, step.key, self._get_version(read))
         origin = f"which {writer} wrote"
         if self._txns.deletes_key(seen):
             origin = f"after {writer}'s delete"
         text += f", {origin}, {missed_text}, which came after {writer}'s"
-        return ProofStatement(text, "rw", self._cite(read), self._cite(write), (self._cite(seen),))
+        return ProofEdge(self._cite(read), self._cite(write), "rw", text, (self._cite(seen),))
 
-    def _state_implied_order(self, step: ProofStep, target: str) -> ProofStatement:
+    def _state_implied_order(self, step: ProofStep, target: str) -> ProofEdge:
         """State that an append directly followed one write, and so preceded any later one."""
         read = self._find_step_read(step)
         text = self._describe_read(read)
@@ -194,17 +194,15 @@ class ProofWriter:
             seen = self._find_write(predecessor, step.key, self._get_version(read))
             text += f", directly after {self._name(predecessor)}'s {self._describe_write(seen)}"
             if step.kind == "wr":
-                return ProofStatement(text, "ww", self._cite(seen), self._cite(read), evidence)
+                return ProofEdge(self._cite(seen), self._cite(read), "ww", text, evidence)
             evidence += (self._cite(seen),)
         write = self.list_writes(step.target, step.key)[-1]
         text += f", and so before {target}'s {self._describe_write(write)}"
         if predecessor != INITIAL_WRITER:
             text += f", which came after {self._name(predecessor)}'s"
-        return ProofStatement(text, "ww", self._cite(read), self._cite(write), evidence)
+        return ProofEdge(self._cite(read), self._cite(write), "ww", text, evidence)
 
-    def _state_inferred_write_order(
-        self, step: ProofStep, source: str, target: str
-    ) -> ProofStatement:
+    def _state_inferred_write_order(self, step: ProofStep, source: str, target: str) -> ProofEdge:
         key = step.key if step.key >= 0 else self._find_shared_key(step)
         key_name = self._format_key(key)
         earlier = self.list_writes(step.source, key)[-1]
@@ -238,9 +236,9 @@ class ProofWriter:
             names = [self._name(premise.source) for premise in self._list_premises(step)]
             members = join_with_conjunction(names, "and")
             text += f", because the opposite order leads to a cycle of {members}"
-        return ProofStatement(text, "ww", self._cite(earlier), self._cite(later), tuple(evidence))
+        return ProofEdge(self._cite(earlier), self._cite(later), "ww", text, tuple(evidence))
 
-    def _state_append_order(self, step: ProofStep, source: str, target: str) -> ProofStatement:
+    def _state_append_order(self, step: ProofStep, source: str, target: str) -> ProofEdge:
         read, elements = self.find_ordering_read(step, self._witnesses)
         values = self._txns.raw_value(read)
         reader = self._name_owner(read)
@@ -266,7 +264,7 @@ class ProofWriter:
             f"{target} appended {self._format(later)}, because {reason}"
         )
         evidence = (self._cite(read, elements),)
-        return ProofStatement(text, "ww", self._cite(earlier), self._cite(later), evidence)
+        return ProofEdge(self._cite(earlier), self._cite(later), "ww", text, evidence)
 
     def describe_lost_append(self, step: ProofStep) -> str:
         """Say where the append of `step.target` is missing, after `state_cycle` has stated `step`.
@@ -295,26 +293,26 @@ class ProofWriter:
 
     # Anomalies without a cycle.
 
-    def state_read_anomaly(self, anomaly: ReadAnomaly) -> ProofStatement:
+    def state_read_anomaly(self, anomaly: ReadAnomaly) -> ProofEdge:
         """Return the statement of a read that is wrong in any order of the transactions."""
         self._name_owner(anomaly.read)
         statement = self._state_single_read(anomaly)
         witnesses = self._cite_witnesses(anomaly.read, anomaly.other)
         return replace(statement, evidence=(*statement.evidence, *witnesses))
 
-    def _state_single_read(self, anomaly: ReadAnomaly) -> ProofStatement:
+    def _state_single_read(self, anomaly: ReadAnomaly) -> ProofEdge:
         if anomaly.name == "missed-delete":
             elements = self._locate_foreign_elements(anomaly.read)[-1:]
             text = f"{self._describe_read(anomaly.read, elements)}, though it had deleted that key"
             read = self._cite(anomaly.read, elements)
-            return ProofStatement(text, CONFLICT, self._cite(anomaly.other), read)
+            return ProofEdge(self._cite(anomaly.other), read, CONFLICT, text)
         if anomaly.name in ("incompatible-order", "unrepeatable"):
             return self._state_disagreement(anomaly)
         if anomaly.name == "internal":
             return self._state_missed_own_write(anomaly)
         return self._state_illegal_value(anomaly)
 
-    def _state_disagreement(self, anomaly: ReadAnomaly) -> ProofStatement:
+    def _state_disagreement(self, anomaly: ReadAnomaly) -> ProofEdge:
         read = anomaly.read
         other = anomaly.other
         locate = self._locate_ordered_elements
@@ -347,7 +345,7 @@ class ProofWriter:
                 their_text = abbreviate_value(self._txns.raw_value(other)[theirs[0]]).text
                 text += f", since one has {our_text} where the other has {their_text}"
             text += self._rule_out_deletes(read, other)
-        return ProofStatement(text, CONFLICT, self._cite(other, theirs), self._cite(read, ours))
+        return ProofEdge(self._cite(other, theirs), self._cite(read, ours), CONFLICT, text)
 
     def _rule_out_deletes(self, read: int, other: int) -> str:
         """Say why no delete lies between two lists of a key, or nothing if it is never deleted."""
@@ -360,7 +358,7 @@ class ProofWriter:
                 return f", and no delete came between them, as both have {format_value(element)}"
         return ", and both have elements from before the first delete"
 
-    def _state_missed_own_write(self, anomaly: ReadAnomaly) -> ProofStatement:
+    def _state_missed_own_write(self, anomaly: ReadAnomaly) -> ProofEdge:
         read = anomaly.read
         writes = [anomaly.other]
         elements = []
@@ -374,15 +372,15 @@ class ProofWriter:
                 if write > read and seen:
                     text = self._describe_read(read, seen)
                     text += f", with its own {self._format(write)}, which it appended only later"
-                    return ProofStatement(text, CONFLICT, self._cite(write), self._cite(read, seen))
+                    return ProofEdge(self._cite(write), self._cite(read, seen), CONFLICT, text)
             writes = self._list_own_appends(read)
             elements = self._locate_values(read, map(self._txns.raw_value, writes))
             problem = f"which does not end with its own {', '.join(map(self._format, writes))}"
         text = f"{self._describe_read(read, elements)}, {problem}"
         *earlier, latest = map(self._cite, writes)
-        return ProofStatement(text, CONFLICT, latest, self._cite(read, elements), tuple(earlier))
+        return ProofEdge(latest, self._cite(read, elements), CONFLICT, text, tuple(earlier))
 
-    def _state_illegal_value(self, anomaly: ReadAnomaly) -> ProofStatement:
+    def _state_illegal_value(self, anomaly: ReadAnomaly) -> ProofEdge:
         txns = self._txns
         read = anomaly.read
         value = self._get_version(read)
@@ -397,36 +395,36 @@ class ProofWriter:
         if anomaly.name == "duplicate-elements":
             text += f", which contains {value_text} more than once"
             if anomaly.other < 0:
-                return ProofStatement(text, "", target, target)
+                return ProofEdge(target, target, "", text)
             text += f", but {self._name_owner(anomaly.other)} appended it once"
-            return ProofStatement(text, CONFLICT, self._cite(anomaly.other), target)
+            return ProofEdge(self._cite(anomaly.other), target, CONFLICT, text)
         if txns.is_list_append:
             text += f", with {value_text}"
         if anomaly.name == "phantom":
             text += ", which was never written"
             write = self._find_only_write(read, elements)
             if write is None:
-                return ProofStatement(text, "", target, target)
+                return ProofEdge(target, target, "", text)
             other_key = self._format_key(int(txns.key[write]))
             text += f" to that key: {self._name_owner(write)} wrote it to {other_key}"
-            return ProofStatement(text, CONFLICT, self._cite(write), target)
+            return ProofEdge(self._cite(write), target, CONFLICT, text)
         key = int(txns.key[read])
         if anomaly.name == "future-read":
             source = self._cite(self._find_write(int(txns.txn[read]), key, value))
             text += ", before writing that value itself"
-            return ProofStatement(text, CONFLICT, source, target)
+            return ProofEdge(source, target, CONFLICT, text)
         write = self._find_write(int(txns.txn[anomaly.other]), key, value)
         text += f", which {self._name_owner(write)} wrote, but "
         if anomaly.name == "G1a":
             text += "that transaction aborted"
-            return ProofStatement(text, CONFLICT, self._cite(write), target)
+            return ProofEdge(self._cite(write), target, CONFLICT, text)
         if anomaly.name == "G1b":
             missed = next(other for other in self._list_sibling_writes(write) if other > write)
             text += f"did not see that transaction's later {self._describe_write(missed)}"
         else:
             missed = anomaly.other
             text += f"without its earlier append of {self._format(missed)} before it"
-        return ProofStatement(text, CONFLICT, self._cite(write), target, (self._cite(missed),))
+        return ProofEdge(self._cite(write), target, CONFLICT, text, (self._cite(missed),))
 
     # Looking up reads and writes.
 
@@ -611,13 +609,13 @@ class ProofWriter:
     def _name_owner(self, micro_op: int) -> str:
         return self._name(int(self._txns.txn[micro_op]))
 
-    def _cite(self, micro_op: int, elements: Sequence[int] = ()) -> MicroOpCitation:
+    def _cite(self, micro_op: int, elements: Sequence[int] = ()) -> Citation:
         if self._txns.find_witness(micro_op) is not None:
             elements = ()  # The citation is that of the append.
         index = self._get_op_index(int(self._txns.txn[micro_op]))
-        return MicroOpCitation(index, int(self._txns.position[micro_op]), tuple(elements))
+        return Citation(index, int(self._txns.position[micro_op]), tuple(elements))
 
-    def _cite_witnesses(self, *micro_ops: int) -> tuple[MicroOpCitation, ...]:
+    def _cite_witnesses(self, *micro_ops: int) -> tuple[Citation, ...]:
         """Cite the actual read behind each of `micro_ops` that is an implied one."""
         citations = []
         for micro_op in micro_ops:

@@ -207,7 +207,7 @@ def _check_by_zxid(
         result, findings=tuple(violation.finding for violation in _first_of_each_rule(violations))
     )
     suffix = remaining_suffix(len(violations) - 1, "violation", "violations")
-    return replace(result, message=result.anomalies[0].description + suffix)
+    return replace(result, message=result.anomalies[0].message + suffix)
 
 
 def _find_log_gap(log: CommittedLog) -> Gap | None:

@@ -14,7 +14,7 @@ from msgspec import UNSET, Struct, ValidationError, convert
 
 from weaklink.checker.base.intervals import consecutive_ranges
 from weaklink.checker.base.op_queries import is_list
-from weaklink.checker.interface import QuotedLogEntry
+from weaklink.checker.proof.exhibits import QuotedLogEntry
 from weaklink.checker.zookeeper.request import (
     ADMIN_OPS,
     ARGUMENT_FORMATS,

@@ -119,8 +119,8 @@ def check_by_search(
     violation = prepare_for_plot(proof.build(NO_VALID_ORDER, explanation))
     result = result_from_violations(index.history, [violation], data)
     (anomaly,) = result.anomalies
-    anomaly = replace(anomaly, omitted_op_count=omitted_count)
-    return replace(result, message=anomaly.description, anomalies=(anomaly,))
+    anomaly = replace(anomaly, proof=replace(anomaly.proof, omitted_op_count=omitted_count))
+    return replace(result, message=anomaly.message, anomalies=(anomaly,))
 
 
 def _minimize_prefix(

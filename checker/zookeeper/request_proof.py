@@ -23,15 +23,15 @@ class RequestProof(ProofBuilder):
         for zxid in sorted(zxids):
             missing = f"The log has no zxid {format_zxid(zxid)}"
             if entry := log.entry_at(zxid):
-                self.log_entries.append(entry.quote())
+                self.exhibits.append(entry.quote())
             elif (rival := log.find_rival(zxid)) and log.covers(zxid):
-                self.log_entries.append(rival.quote())
+                self.exhibits.append(rival.quote())
                 self.notes.append(
                     f"{missing}. It would be entry {zxid & ZXID_INDEX_MASK}, but that entry has "
                     f"zxid {format_zxid(rival.position)}, from another leader."
                 )
             elif rival:
-                self.log_entries.append(rival.quote(remark="the last entry"))
+                self.exhibits.append(rival.quote(remark="the last entry"))
                 self.notes.append(
                     f"{missing}. It ends earlier, at zxid {format_zxid(rival.position)}, with an "
                     "entry of a newer leader, which no entry of an older leader may follow."

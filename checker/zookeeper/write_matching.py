@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import call_zxid, group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.interface import QuotedLogEntry
+from weaklink.checker.proof.exhibits import QuotedLogEntry
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry, CommittedLog, merge_node_logs
 from weaklink.checker.zookeeper.request import (
@@ -427,7 +427,7 @@ def _make_log_violation(
         else max([0, *(req.completion_line for req in index.writes)])
     )
     proof = RequestProof(related[-1] if related else None, *related)
-    proof.log_entries += quotes
+    proof.exhibits += quotes
     proof.notes += notes
     for name in dict.fromkeys(proof.name(req) for req in related):
         proof.notes.append(f"{name} is the request behind one of these entries.")

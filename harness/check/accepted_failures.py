@@ -86,7 +86,7 @@ def put_new_finding_first(
     if not new or new[0] is result.findings[0]:
         return result
     op_index = new[0].details.get("index")
-    anomalies = sorted(result.anomalies, key=lambda anomaly: anomaly.violating_op != op_index)
+    anomalies = sorted(result.anomalies, key=lambda anomaly: anomaly.proof.culprit != op_index)
     return replace(
         result,
         findings=(*new, *accepted),

@@ -9,7 +9,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.interface import Anomaly, CheckResult, Verdict
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import HOUR, MS, US, Nanos
@@ -243,7 +244,7 @@ def _cover_ends(interval: TimeWindow, length: Nanos) -> list[TimeWindow]:
 
 
 def _find_calls(anomaly: Anomaly, history: History) -> tuple[Call, ...]:
-    indices = dict.fromkeys([anomaly.violating_op, *sorted(anomaly.counterexample, reverse=True)])
+    indices = dict.fromkeys([anomaly.proof.culprit, *sorted(anomaly.proof.ops, reverse=True)])
     calls = []
     for index in indices:
         if index is not None and 0 <= index < len(history) and history.ops[index].is_client:
@@ -253,7 +254,7 @@ def _find_calls(anomaly: Anomaly, history: History) -> tuple[Call, ...]:
 
 
 def _find_observations(anomaly: Anomaly, history: History) -> tuple[Op, ...]:
-    indices = sorted(anomaly.observations)
+    indices = sorted(anomaly.proof.events)
     return tuple(history.ops[index] for index in indices if 0 <= index < len(history))
 
 

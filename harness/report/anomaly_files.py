@@ -11,7 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from weaklink.checker.interface import Anomaly, CheckResult, Verdict
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.history.history import History

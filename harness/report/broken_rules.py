@@ -6,7 +6,7 @@ says which order was required.
 
 from __future__ import annotations
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import FindingCode
 
 _RULES: dict[str, tuple[FindingCode, ...]] = {
@@ -233,20 +233,20 @@ def get_broken_rule(anomaly: Anomaly) -> str:
     """Return the rule in a few sentences, or "" if the anomaly's code has no single rule."""
     if anomaly.finding is None:
         return ""
-    if anomaly.proof:
+    if anomaly.proof.cites_micro_ops:
         return _get_transaction_rule(anomaly, str(anomaly.finding.details["level"]))
     return _RULE_BY_CODE.get(anomaly.finding.code, "")
 
 
 def _get_transaction_rule(anomaly: Anomaly, level: str) -> str:
-    if not anomaly.edges:
+    if not anomaly.proof.cycle:
         return _RULE_BY_READ_ANOMALY[anomaly.kind]
     if anomaly.kind == "lost-update":
         return _WRITERS_CONFLICT
     isolation = level.removeprefix("strict ").removeprefix("strong ").removeprefix("session ")
     rules = [_RULE_BY_LEVEL[isolation]]
     if isolation != level or level == "linearizable for each key":
-        kinds = {statement.kind for statement in anomaly.proof}
+        kinds = {statement.kind for statement in anomaly.proof.edges}
         # The weakest levels promise an order, but no visibility.
         duty = "come after, and see," if "rw" in kinds else "come after"
         order_rules = [
@@ -254,7 +254,7 @@ def _get_transaction_rule(anomaly: Anomaly, level: str) -> str:
             for kind, predecessors in _PREDECESSORS_BY_EDGE_KIND.items()
             if kind in kinds
         ]
-        is_only_order = kinds.isdisjoint({"wr", "ww"}) and len(anomaly.edges) == 2
+        is_only_order = kinds.isdisjoint({"wr", "ww"}) and len(anomaly.proof.cycle) == 2
         if order_rules and "rw" in kinds and is_only_order:
             rules = []
         rules += order_rules

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.report.broken_rules import get_broken_rule
 
 _DEFINITIONS = {
@@ -17,9 +17,14 @@ _DEFINITIONS = {
 
 def define_terms(anomaly: Anomaly) -> str:
     """Return a definition of each such term that an anomaly uses, or "" if it uses none."""
-    texts = [anomaly.headline, anomaly.description, get_broken_rule(anomaly), *anomaly.explanation]
-    texts += [edge.label for edge in anomaly.edges]
-    texts += [label for _, label in anomaly.position_labels]
+    texts = [
+        anomaly.headline,
+        anomaly.message,
+        get_broken_rule(anomaly),
+        *anomaly.proof.explanation,
+    ]
+    texts += [edge.reason for edge in anomaly.proof.cycle]
+    texts += anomaly.proof.positions.values()
     return " ".join(
         definition
         for term, definition in _DEFINITIONS.items()

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.interface import Anomaly, DependencyEdge, name_operations
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.history.formatting import (
@@ -55,11 +55,6 @@ class ProofItem(Struct, frozen=True):
         return ": ".join(filter(None, (self.name, self.text)))
 
 
-def name_anomaly_ops(anomaly: Anomaly) -> dict[int, str]:
-    """Return the name of each operation of a counterexample, by invocation index."""
-    return dict(anomaly.op_names) or name_operations(anomaly.involved_ops)
-
-
 def describe_proof_items(
     anomaly: Anomaly, calls: Mapping[int, Call], observations: Iterable[Op] = ()
 ) -> dict[int, ProofItem]:
@@ -70,9 +65,9 @@ def describe_proof_items(
         calls: Client operations by invocation index. Those that are missing are not described.
         observations: The history's watch and session events.
     """
-    names = name_anomaly_ops(anomaly)
-    positions = dict(anomaly.position_labels)
-    indices = [i for i in sorted(anomaly.involved_ops) if i in calls]
+    names = anomaly.proof.names
+    positions = anomaly.proof.positions
+    indices = [i for i in sorted(anomaly.proof.ops) if i in calls]
     has_several_keys = len({value_key(calls[i].invoke.key) for i in indices}) > 1
     elements = _list_disputed_elements(anomaly, [calls[i] for i in indices])
     items = {}
@@ -86,7 +81,7 @@ def describe_proof_items(
         origin = " · ".join(filter(None, (format_route(call), positions.get(index))))
         items[index] = ProofItem(names.get(index, ""), text, sanitize_line(origin))
     for event in observations:
-        if event.index in anomaly.observations:
+        if event.index in anomaly.proof.events:
             subject = "session" if event.f == "session" else "notification:"
             text = f"{subject} {describe_observation(event)}"
             items[event.index] = ProofItem("", text, sanitize_line(positions.get(event.index, "")))
@@ -119,12 +114,3 @@ def _summarize_read(call: Call, elements: Sequence[Any]) -> str:
         if group:
             parts.append(f"{word} {join_truncated(list(map(format_value, group)), _MAX_STEPS)}")
     return ", ".join(parts)
-
-
-def get_cycle(anomaly: Anomaly) -> tuple[DependencyEdge, ...]:
-    """Return an anomaly's edges if each ends where the next begins, and otherwise none."""
-    edges = anomaly.edges
-    following = (*edges[1:], *edges[:1])
-    if all(edge.target == after.source for edge, after in zip(edges, following, strict=True)):
-        return edges
-    return ()

@@ -6,7 +6,8 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
-from weaklink.checker.interface import CONFLICT, Anomaly, ProofStatement
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import CONFLICT, ProofEdge
 from weaklink.harness.base.text import join_with_conjunction, sanitize_line
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call
@@ -26,7 +27,7 @@ _ARROW_VERBS = {  # Each reads as a sentence, from an arrow's start to its end.
 
 
 class ArrowMeaning(Struct, frozen=True):
-    """An entry in the legend of a proof. `kind` and `is_premise` are as in a ProofStatement."""
+    """An entry in the legend of a proof. `kind` and `is_premise` are as in a ProofEdge."""
 
     kind: str
     text: str
@@ -36,7 +37,7 @@ class ArrowMeaning(Struct, frozen=True):
 def find_cited_micro_ops(anomaly: Anomaly, op: int) -> dict[int, set[int]]:
     """Map the position of each cited micro-operation of a transaction to its cited elements."""
     cited: dict[int, set[int]] = {}
-    for statement in anomaly.proof:
+    for statement in anomaly.proof.edges:
         for citation in statement.citations:
             if citation.op == op and citation.position is not None:
                 cited.setdefault(citation.position, set()).update(citation.elements)
@@ -44,9 +45,9 @@ def find_cited_micro_ops(anomaly: Anomaly, op: int) -> dict[int, set[int]]:
 
 
 def format_op_label(anomaly: Anomaly, call: Call) -> str:
-    """Format a short label. That of a named transaction has all that the proof cites."""
-    name = dict(anomaly.op_names).get(call.invoke.index)
-    if name is None:
+    """Format a short label. That of a transaction has all that the proof cites."""
+    name = anomaly.proof.names.get(call.invoke.index)
+    if name is None or not anomaly.proof.cites_micro_ops:
         return format_call_label(call)
     cited = find_cited_micro_ops(anomaly, call.invoke.index)
     count = len(list_micro_ops(call))
@@ -59,7 +60,7 @@ def format_op_label(anomaly: Anomaly, call: Call) -> str:
     return f"{name}: {', '.join(parts)} {_OUTCOME_SYMBOLS[call.outcome]}"
 
 
-def format_arrow_label(index: int, statement: ProofStatement) -> str:
+def format_arrow_label(index: int, statement: ProofEdge) -> str:
     """Format the label of a statement's edge, such as "2: did not see (anti-dependency)"."""
     if statement.kind == CONFLICT:
         return f"{index + 1}: contradicts"
@@ -70,7 +71,7 @@ def format_arrow_label(index: int, statement: ProofStatement) -> str:
 
 def list_arrow_meanings(anomaly: Anomaly) -> list[ArrowMeaning]:
     """Return the legend for the kinds of edge in a proof."""
-    edges = [statement for statement in anomaly.proof if statement.kind]
+    edges = [statement for statement in anomaly.proof.edges if statement.kind]
     meanings = []
     for kind in dict.fromkeys(statement.kind for statement in edges):
         if kind == CONFLICT:
@@ -105,23 +106,23 @@ def format_violated_level(anomaly: Anomaly) -> str:
     return f'This violates the consistency level "{level}" (technical name: {anomaly.kind}).'
 
 
-def format_statement(anomaly: Anomaly, statement: ProofStatement) -> str:
+def format_statement(anomaly: Anomaly, statement: ProofEdge) -> str:
     """Format a statement as a sentence, with its premises, and any order that it only implies."""
-    text = sanitize_line(statement.text)
+    text = sanitize_line(statement.reason)
     if statement.premises:
         numbers = [str(index + 1) for index in statement.premises]
         text += f" (see {join_with_conjunction(numbers, 'and')})"
     if statement.kind in ("wr", "rw"):
-        names = dict(anomaly.op_names)
+        names = anomaly.proof.names
         text += f". So {names[statement.source.op]} comes before {names[statement.target.op]}"
     return f"{text[0].upper()}{text[1:]}."
 
 
 def format_conclusion(anomaly: Anomaly) -> str:
     """Format the contradiction in a proof's cycle. Without a cycle, say that none is needed."""
-    cycle = [statement for statement in anomaly.proof if not statement.is_premise]
+    cycle = [statement for statement in anomaly.proof.edges if not statement.is_premise]
     if len(cycle) < 2:
         return "No cycle is needed: this is wrong in every order of the transactions."
-    names = dict(anomaly.op_names)
+    names = anomaly.proof.names
     path = " → ".join(names[statement.source.op] for statement in (*cycle, cycle[0]))
     return f"Each must precede the next, which is impossible: {path}."

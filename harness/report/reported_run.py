@@ -7,7 +7,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.checker.interface import Anomaly, CheckResult
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call, History
@@ -50,9 +50,9 @@ def index_calls(history: History, indices: Collection[int] | None = None) -> dic
 
 def find_related_observations(anomaly: Anomaly, history: History) -> list[Op]:
     """Return the observations, such as watch events, that an anomaly refers to."""
-    if not anomaly.observations:
+    if not anomaly.proof.events:
         return []
-    indices = set(anomaly.observations)
+    indices = set(anomaly.proof.events)
     return [
         replace(op, index=history.op_index(position))
         for position, op in enumerate(history.ops)
@@ -67,8 +67,8 @@ def select_counterexample_ops(
 
     If there are more than `max_ops`, those nearest to the violating operation are kept.
     """
-    indices = [i for i in sorted(anomaly.involved_ops) if i in calls]
-    culprit = anomaly.violating_op
+    indices = [i for i in sorted(anomaly.proof.ops) if i in calls]
+    culprit = anomaly.proof.culprit
     if len(indices) <= max_ops or culprit is None or culprit not in calls:
         return indices[-max_ops:]
     error_time = calls[culprit].invoke.time

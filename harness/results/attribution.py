@@ -12,7 +12,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.interface import Anomaly, Verdict
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import FindingCode, find_crash_time
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
@@ -165,14 +166,18 @@ def attribute_verdict(
 
     note_codes = {note.code for note in notes}
     if NoteCode.UNCONFIRMED_VIOLATION in note_codes or (
-        anomaly is not None and anomaly.verified is False
+        anomaly is not None and anomaly.proof.verified is False
     ):
         return FailureAttribution(
             HARNESS, "Two of Weaklink's own checks disagree. Please report it."
         )
 
     # Later faults cannot have caused the failure.
-    until = anomaly.window[1] if anomaly and anomaly.verified else find_crash_time(outcome.findings)
+    until = (
+        anomaly.window[1]
+        if anomaly and anomaly.proof.verified
+        else find_crash_time(outcome.findings)
+    )
     applied_faults = {
         event.type
         for event in nemesis_events(history)
@@ -355,7 +360,9 @@ def find_ruled_out_causes(
         if outcomes:
             yield "No fault was injected."
     elif (
-        anomaly is not None and anomaly.verified and anomaly.window[1] < fault_starts[0].invoked_at
+        anomaly is not None
+        and anomaly.proof.verified
+        and anomaly.window[1] < fault_starts[0].invoked_at
     ):
         yield "The anomaly occurred before the first fault began."
     elif verdicts.get("faults-applied") == Verdict.VALID and all(
@@ -366,7 +373,7 @@ def find_ruled_out_causes(
 
     if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clock skew did not distort the history: one fault-free clock timed all operations."
-    if anomaly is not None and anomaly.verified:
+    if anomaly is not None and anomaly.proof.verified:
         yield (
             "The checker's result was confirmed: the counterexample is still invalid when "
             "checked without the rest of the history."

@@ -8,14 +8,8 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import (
-    CheckResult,
-    Detail,
-    LogExcerpt,
-    PartialLinearization,
-    Verdict,
-    apply_gaps,
-)
+from weaklink.checker.interface import CheckResult, Detail, LogExcerpt, Verdict, apply_gaps
+from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.checker.proof.findings import Finding, FindingCode, list_remedies
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.error_codes import ErrorCode
@@ -167,13 +161,15 @@ def _separate_gaps_from_violations(results: Mapping[str, CheckResult]) -> dict[s
 
 def compare_with_expected(name: str, result: CheckResult, expect: Expectations) -> CheckOutcome:
     """Compare one check's result with the expected verdicts in `expect`."""
-    attempts = tuple(anomaly.partial_linearizations for anomaly in result.anomalies)
+    attempts = tuple(
+        anomaly.proof.list_exhibits(PartialLinearization) for anomaly in result.anomalies
+    )
     return CheckOutcome(
         verdict=result.verdict,
         expected=get_expected_verdict(name, expect),
         message=result.message,
         data=result.data,
-        anomalies=tuple(anomaly.description for anomaly in result.anomalies),
+        anomalies=tuple(anomaly.message for anomaly in result.anomalies),
         partial_linearizations=attempts if any(attempts) else (),
         summary=result.summary or next((anomaly.headline for anomaly in result.anomalies), ""),
         log_excerpts=result.log_excerpts,

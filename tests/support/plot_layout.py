@@ -29,7 +29,7 @@ def draw_and_check_layout(plot: Plot, directory: Path) -> Path:
     for anomaly in plot.result.anomalies:
         flaws += find_legend_flaws(figure)
         # Some kinds of arrow share a color, so the colors alone could hide a missing entry.
-        for edge in anomaly.edges:
+        for edge in anomaly.proof.cycle:
             kind = EDGE_KINDS.get(edge.kind)
             if kind and (kind.term, to_hex(kind.color)) not in legend:
                 flaws.append(f"the legend lacks {kind.term!r}")

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from weaklink.checker.interface import Anomaly, CheckResult, Verdict
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import ComponentSpec, Plan

@@ -8,7 +8,6 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import OTHER_VALUE, DependencyEdge
 from weaklink.checker.linearizability.decide.search.state_table import StateTable
 from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.operations import (
@@ -21,6 +20,7 @@ from weaklink.checker.linearizability.encode.operations import (
 )
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.proof import OTHER_VALUE, ProofEdge
 from weaklink.harness.history.formatting import WRITE_OPS
 from weaklink.harness.history.values import values_equal
 
@@ -165,7 +165,7 @@ class ViolationExplanation(Struct, frozen=True):
         core_ops: Operations that contradict each other, whichever others take effect within their
             intervals. Only a search provides them.
         possible_states: The states in which the last operation could have found the object.
-        edges: The cycle that proves the violation, if any. See `Anomaly.edges`.
+        edges: The cycle that proves the violation, if any. See `Proof.edges`.
         headline: The headline, if the operations alone do not determine it.
         argument: Why no order is valid, if it is known already. It refers to the plot's letters.
     """
@@ -184,7 +184,7 @@ class ViolationExplanation(Struct, frozen=True):
     required_ids: frozenset[int] = frozenset()
     core_ops: Sequence[Operation] = ()
     possible_states: Sequence[Any] = ()
-    edges: tuple[DependencyEdge, ...] = ()
+    edges: tuple[ProofEdge, ...] = ()
     headline: str = ""
     argument: str = ""
 

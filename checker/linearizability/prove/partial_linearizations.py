@@ -19,12 +19,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.interface import (
-    CheckBudget,
-    IllegalNextOp,
-    LinearizationStep,
-    PartialLinearization,
-)
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops, take_prefix
 from weaklink.checker.linearizability.prove.counterexample import (
     Counterexample,
@@ -36,6 +31,7 @@ from weaklink.checker.linearizability.prove.messages.generic import (
     describe_illegal_op,
 )
 from weaklink.checker.models.base import Model
+from weaklink.checker.proof.exhibits import IllegalNextOp, LinearizationStep, PartialLinearization
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key
 

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.violation import location_fields
-from weaklink.checker.interface import Anomaly, CheckBudget, PartialLinearization
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.monitors import counter_bounds, registry
 from weaklink.checker.linearizability.decide.monitors.register import (
     RegisterConflict,
@@ -63,7 +63,10 @@ from weaklink.checker.linearizability.prove.subset.required_responses import (
 )
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
 from weaklink.checker.models.collections import CollectionModel, SetModel
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.proof import Proof, make_vertices
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal
 from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals, format_fault_context
@@ -150,7 +153,7 @@ def explain_key(
     if inferred := inferred or explain_by_counting(context):
         context = replace(context, explanation=inferred, culprit=inferred.culprit or culprit)
         anomaly = _replace_proof(proof, context, last_op)
-        is_story = anomaly.minimal_proof and stories.PROOF_ONLY_NOTE not in anomaly.notes
+        is_story = anomaly.minimal_proof and stories.PROOF_ONLY_NOTE not in anomaly.proof.notes
         anomaly = _add_argument(anomaly, context, last_op)
         if is_register and is_story:
             return anomaly, partial(find_story_orders, inferred.ops)
@@ -161,26 +164,32 @@ def explain_key(
         core_ops = explanation.core_ops or take_prefix(shown, end_rank)
         if story := StoryFinder(cuts, ops, last_op, budget).find(core_ops):
             story_context, note = stories.explain_story(context, story, last_op)
-            anomaly = replace(_build_anomaly(story_context, key, last_op), notes=(note,))
+            anomaly = _with_notes(_build_anomaly(story_context, key, last_op), note)
             anomaly = _add_argument(anomaly, context, last_op)
-            return replace(anomaly, minimal_proof=proof), partial(find_story_orders, story.ops)
+            return replace(anomaly, minimal_proof=proof.proof), partial(
+                find_story_orders, story.ops
+            )
 
     if len(shown) > MAX_LISTED_OPS or not is_valid_without(model, shown, culprit):
-        proof = replace(proof, notes=(stories.PROOF_ONLY_NOTE, *proof.notes))
+        proof = _with_notes(proof, stories.PROOF_ONLY_NOTE, *proof.proof.notes)
     return _add_argument(_drop_bystanders(proof, context), context, last_op), find_proof_orders
+
+
+def _with_notes(anomaly: Anomaly, *notes: str) -> Anomaly:
+    return replace(anomaly, proof=replace(anomaly.proof, notes=notes))
 
 
 def _add_argument(anomaly: Anomaly, context: HeadlineContext, last_op: Operation) -> Anomaly:
     """Begin the notes of an anomaly that has no cycle with the reason why no order is valid."""
-    if anomaly.edges:
+    if anomaly.proof.cycle:
         return anomaly
-    writer = ArgumentWriter(context, anomaly.counterexample)
+    writer = ArgumentWriter(context, anomaly.proof.ops)
     if arguments := writer.list_arguments():  # They hold whichever updates are left out.
-        notes = (note for note in anomaly.notes if note != stories.PROOF_ONLY_NOTE)
-        return replace(anomaly, notes=(*arguments, *notes))
-    if anomaly.violating_op != context.history.op_index(last_op.op_id):
+        notes = (note for note in anomaly.proof.notes if note != stories.PROOF_ONLY_NOTE)
+        return _with_notes(anomaly, *arguments, *notes)
+    if anomaly.proof.culprit != context.history.op_index(last_op.op_id):
         return anomaly
-    return replace(anomaly, notes=(*writer.describe_possible_states(last_op), *anomaly.notes))
+    return _with_notes(anomaly, *writer.describe_possible_states(last_op), *anomaly.proof.notes)
 
 
 def _drop_bystanders(proof: Anomaly, context: HeadlineContext) -> Anomaly:
@@ -197,10 +206,13 @@ def _drop_bystanders(proof: Anomaly, context: HeadlineContext) -> Anomaly:
         for op_id in explanation.required_ids - kept_ids
         if isinstance(context.model, CollectionModel) or get_call(history, op_id).is_failed
     }
-    kept = tuple(index for index in proof.counterexample if index not in bystanders)
-    if kept == proof.counterexample:
+    full = proof.proof
+    kept = tuple(index for index in full.ops if index not in bystanders)
+    if kept == full.ops:
         return proof
-    return replace(proof, counterexample=kept, minimal_proof=proof)
+    assert full.culprit is not None
+    vertices = make_vertices(kept, full.culprit, full.optional_ops)
+    return replace(proof, proof=replace(full, vertices=vertices), minimal_proof=full)
 
 
 def _replace_proof(proof: Anomaly, context: HeadlineContext, last_op: Operation) -> Anomaly:
@@ -208,12 +220,12 @@ def _replace_proof(proof: Anomaly, context: HeadlineContext, last_op: Operation)
     anomaly = _build_anomaly(context, proof.key, last_op)
     assert proof.finding is not None
     anomaly = replace(anomaly, finding=replace(proof.finding, message=anomaly.headline))
-    has_remarks = proof.notes or proof.start_states or proof.omitted_op_count
-    if has_remarks or set(anomaly.counterexample) != set(proof.counterexample):
-        notes = (stories.CYCLE_NOTE,) if anomaly.edges else ()
-        anomaly = replace(anomaly, notes=notes, minimal_proof=proof)
+    has_remarks = proof.proof.notes or proof.proof.start_states or proof.proof.omitted_op_count
+    if has_remarks or set(anomaly.proof.ops) != set(proof.proof.ops):
+        notes = (stories.CYCLE_NOTE,) if anomaly.proof.cycle else ()
+        anomaly = replace(_with_notes(anomaly, *notes), minimal_proof=proof.proof)
     if not is_valid_without(context.model, context.explanation.ops, context.culprit):
-        anomaly = replace(anomaly, notes=(stories.PROOF_ONLY_NOTE, *anomaly.notes))
+        anomaly = _with_notes(anomaly, stories.PROOF_ONLY_NOTE, *anomaly.proof.notes)
     return anomaly
 
 
@@ -228,7 +240,7 @@ def _list_cited_ids(explanation: ViolationExplanation) -> set[int]:
 def _list_shown_ops(context: HeadlineContext, proof: Anomaly) -> list[Operation]:
     """Return the operations that a proof lists, with their recorded outcomes."""
     op_ids = _list_cited_ids(context.explanation).union(op.op_id for op in context.explanation.ops)
-    listed = set(proof.counterexample)
+    listed = set(proof.proof.ops)
     for op_id in context.explanation.required_ids:
         if context.history.op_index(op_id) in listed:
             op_ids.add(op_id)
@@ -248,11 +260,11 @@ def _build_proof(
     context = replace(context, explanation=explanation, culprit=explanation.culprit or last_op)
     anomaly = _build_anomaly(context, key, last_op)
     anomaly = add_required_responses(history, anomaly, required_ids, original_model)
-    cited = set(anomaly.counterexample) - set(anomaly.optional_ops)
+    cited = set(anomaly.proof.ops) - set(anomaly.proof.optional_ops)
     candidate_ids = _list_cited_ids(explanation).union(required_ids or ())
     cited_ids = {op_id for op_id in candidate_ids if history.op_index(op_id) in cited}
     hidden_results = describe_hidden_results(history, context.model, context.ops, cited_ids)
-    return replace(anomaly, notes=(*hidden_results, *anomaly.notes))
+    return _with_notes(anomaly, *hidden_results, *anomaly.proof.notes)
 
 
 def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:
@@ -363,10 +375,7 @@ def _find_detection_rank(
 
 
 def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> Anomaly:
-    """Build the plottable Anomaly for the violation in `context`, which `last_op` revealed.
-
-    Its description names any fault that was active.
-    """
+    """Build the plottable Anomaly for the violation in `context`, which `last_op` revealed."""
     history = context.history
     ops = context.ops
     explanation = context.explanation
@@ -395,22 +404,21 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         timed=history.is_timed,
     )
     headline = generic.format_headline(context)
-    return Anomaly(
-        headline=headline,
-        finding=make_op_finding(explanation.code, headline, get_call(history, culprit.op_id)),
-        description=explanation.sentence
-        + counters_and_lists.counter_bounds_suffix(context)
-        + fault_suffix,
-        fault_context=fault_suffix,
-        violating_op=index(culprit.op_id),
-        counterexample=tuple(dict.fromkeys(map(index, shown_ids))),
-        window=(start_time, end_time),
-        edges=explanation.edges,
-        key=key,
-        kind=explanation.kind,
+    proof = Proof(
+        make_vertices(map(index, shown_ids), index(culprit.op_id), set(map(index, optional))),
+        explanation.edges,
+        label="saw the older value" if explanation.newer_op else "",
         verified=explanation.verified,
         start_states=explanation.start_states,
-        violation_label="saw the older value" if explanation.newer_op else "",
-        optional_ops=tuple(index(op.op_id) for op in explanation.ops if op.op_id in optional),
         omitted_op_count=explanation.omitted_count,
+    )
+    return Anomaly(
+        explanation.sentence + counters_and_lists.counter_bounds_suffix(context),
+        proof,
+        window=(start_time, end_time),
+        key=key,
+        headline=headline,
+        finding=make_op_finding(explanation.code, headline, get_call(history, culprit.op_id)),
+        kind=explanation.kind,
+        fault_context=fault_suffix,
     )

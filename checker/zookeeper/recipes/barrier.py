@@ -45,7 +45,8 @@ from weaklink.checker.base.violation import (
     result_from_violations,
     result_with_counts,
 )
-from weaklink.checker.interface import CheckBudget, CheckResult, ClientPeriod, Verdict
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.exhibits import ClientPeriod
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes.lock_progress import find_exempt_spans
 from weaklink.harness.base.durations import format_duration, format_time, parse_duration
@@ -489,7 +490,7 @@ class BarrierProgressChecker:
             rule,
             explanation,
             fields={"duration_ns": longest},
-            client_periods=[ClientPeriod(int(call.invoke.process), start, end, label)],
+            exhibits=[ClientPeriod(int(call.invoke.process), start, end, label)],
         )
         return result_from_violations(history, [violation], data)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaklink.checker.interface import ClientPeriod
+from weaklink.checker.proof.exhibits import ClientPeriod
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import PAUSES_REPORT

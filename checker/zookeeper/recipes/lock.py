@@ -421,4 +421,4 @@ def explain_lost_session(
             f"client is silent for too long. At {format_time(end.time)}, "
             f"{format_process(write)} learned that its session had {end.value}."
         )
-    return proof.build(rule, message, client_periods=pauses)
+    return proof.build(rule, message, exhibits=pauses)

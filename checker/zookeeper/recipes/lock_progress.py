@@ -20,7 +20,8 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import ConsistencyRule, format_process, result_from_violations
-from weaklink.checker.interface import CheckBudget, CheckResult, ClientPeriod, Verdict
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.exhibits import ClientPeriod
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes.tenures import (
     LOCK_VOCABULARY,
@@ -98,7 +99,7 @@ class LockProgressChecker:
             rule,
             message,
             fields={"duration_ns": end - start},
-            client_periods=[ClientPeriod(int(call.invoke.process), start, end, label)],
+            exhibits=[ClientPeriod(int(call.invoke.process), start, end, label)],
         )
         return result_from_violations(history, [violation], data)
 

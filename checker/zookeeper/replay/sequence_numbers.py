@@ -6,7 +6,7 @@ from functools import partial
 
 from weaklink.checker.base.op_queries import call_zxid
 from weaklink.checker.base.violation import ConsistencyRule
-from weaklink.checker.interface import QuotedLogEntry
+from weaklink.checker.proof.exhibits import QuotedLogEntry
 from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
@@ -95,7 +95,7 @@ def prove_wrong_number(
         return None
 
     proof = RequestProof(req, sibling)
-    proof.log_entries += counted
+    proof.exhibits += counted
     name = proof.name(req)
     rule = f"The children of {parent} are counted from 0, in the order of their creation."
     period = f"Before {name}"

@@ -6,13 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from weaklink.checker.interface import (
-    Anomaly,
-    CheckResult,
-    PartialLinearization,
-    Verdict,
-    format_log_excerpts,
-)
+from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_call_label, format_route
@@ -23,12 +19,7 @@ from weaklink.harness.report.page.transaction_graph import (
     TransactionFigure,
     build_transaction_figure,
 )
-from weaklink.harness.report.proof_steps import (
-    ProofItem,
-    describe_proof_items,
-    get_cycle,
-    name_anomaly_ops,
-)
+from weaklink.harness.report.proof_steps import ProofItem, describe_proof_items
 from weaklink.harness.report.swimlanes import (
     find_related_observations,
     get_return_time,
@@ -143,18 +134,19 @@ def build_anomaly_view(
     cycle = _build_cycle_steps(anomaly)
     indices = set(select_counterexample_ops(anomaly, calls, MAX_COUNTEREXAMPLE_OPS))
     indices.update(index for step in cycle for index in (step.op, *step.evidence) if index in calls)
-    indices.update(index for index, _ in anomaly.op_names if index in calls)
-    violating_call = None if anomaly.violating_op is None else calls.get(anomaly.violating_op)
+    if anomaly.proof.cites_micro_ops:
+        indices.update(index for index in anomaly.proof.ops if index in calls)
+    violating_call = None if anomaly.proof.culprit is None else calls.get(anomaly.proof.culprit)
     page_anomaly = PageAnomaly(
         title=title,
         time=violating_call.last_op.time if violating_call else anomaly.window[1],
-        violating_op=anomaly.violating_op if violating_call else None,
+        violating_op=anomaly.proof.culprit if violating_call else None,
         ops=tuple(sorted(indices)),
-        op_names=name_anomaly_ops(anomaly),
-        observations=anomaly.observations,
+        op_names=anomaly.proof.names,
+        observations=anomaly.proof.events,
         linearizations=tuple(
             _build_linearization(linearization, calls, history.end_time)
-            for linearization in anomaly.partial_linearizations
+            for linearization in anomaly.proof.list_exhibits(PartialLinearization)
         ),
     )
     evidence = [calls[index] for index in page_anomaly.list_named_ops()]
@@ -165,7 +157,7 @@ def build_anomaly_view(
         op_labels[index] = item.label, sanitize_line(item.origin)
     return AnomalyView(
         page_anomaly,
-        sanitize_line(anomaly.description),
+        sanitize_line(anomaly.message),
         notes=_list_notes(anomaly, indices),
         episode=sanitize_line(describe_episode_at(history, page_anomaly.time, evidence)),
         op_labels=op_labels,
@@ -211,13 +203,15 @@ def build_failure_view(
 
 
 def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:
-    notes = list(anomaly.explanation)
-    if anomaly.start_states:
-        notes.append(f"The state before these operations: {' or '.join(anomaly.start_states)}.")
-    involved = set(anomaly.counterexample)
-    if omitted := len(involved - shown_ops) + anomaly.omitted_op_count:
+    notes = list(anomaly.proof.explanation)
+    if anomaly.proof.start_states:
+        notes.append(
+            f"The state before these operations: {' or '.join(anomaly.proof.start_states)}."
+        )
+    involved = set(anomaly.proof.ops)
+    if omitted := len(involved - shown_ops) + anomaly.proof.omitted_op_count:
         notes.append(f"Further operations in the contradiction: {omitted:,}.")
-    if anomaly.verified is False:
+    if anomaly.proof.verified is False:
         notes.append("It is undecided whether these operations contradict each other in isolation.")
     return [sanitize_line(note) for note in notes]
 
@@ -225,9 +219,12 @@ def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:
 def _build_cycle_steps(anomaly: Anomaly) -> list[CycleStep]:
     return [
         CycleStep(
-            edge.source, get_edge_kind(edge.kind).title, sanitize_line(edge.label), edge.evidence
+            edge.source.op,
+            get_edge_kind(edge.kind).title,
+            sanitize_line(edge.reason),
+            tuple(anomaly.proof.list_evidence(edge)),
         )
-        for edge in get_cycle(anomaly)
+        for edge in anomaly.proof.cycle
     ]
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_unquoted

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from markupsafe import Markup
 from msgspec import Struct
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.plots.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.transaction_layout import lay_out_transactions
@@ -34,13 +34,16 @@ def build_transaction_figure(
     anomaly: Anomaly, calls: Mapping[int, Call]
 ) -> TransactionFigure | None:
     """Describe an anomaly's proof, or return None if it is not about transactions."""
-    if not anomaly.proof:
+    if not anomaly.proof.cites_micro_ops:
         return None
     layout = lay_out_transactions(anomaly, calls)
     return TransactionFigure(
         render_transaction_graph(layout),
         format_conclusion(anomaly),
-        [(statement.kind, format_statement(anomaly, statement)) for statement in anomaly.proof],
+        [
+            (statement.kind, format_statement(anomaly, statement))
+            for statement in anomaly.proof.edges
+        ],
         list_arrow_meanings(anomaly),
         describe_notation(layout.cell_texts),
     )

@@ -12,7 +12,8 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly, QuotedLogEntry
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import ClientPeriod, QuotedLogEntry
 from weaklink.harness.base.durations import Nanos, format_precise_time
 from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.history.formatting import format_client, format_unquoted
@@ -45,7 +46,7 @@ from weaklink.harness.report.plots.shapes import Area, ShapeStyle
 from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.harness.report.plots.time_scale import build_time_scale
 from weaklink.harness.report.plots.transaction_graph import draw_transaction_proof
-from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle
+from weaklink.harness.report.proof_steps import describe_proof_items
 from weaklink.harness.report.proof_text import format_violated_level
 from weaklink.harness.report.swimlanes import (
     MARK_COLORS,
@@ -112,13 +113,13 @@ def plot_anomaly(
     """
     sketch = Sketch(WIDTH)
     top = _add_header(sketch, title, anomaly)
-    if anomaly.proof:
+    if anomaly.proof.cites_micro_ops:
         top = (
             draw_transaction_proof(sketch, anomaly, calls, (_MARGIN, top), WIDTH - _MARGIN)
             + _MARGIN
         )
 
-    cycle = () if anomaly.proof else get_cycle(anomaly)
+    cycle = () if anomaly.proof.cites_micro_ops else anomaly.proof.cycle
     right = _LANES_RIGHT if cycle else WIDTH - _MARGIN
     timeline = _AnomalyTimeline(anomaly, calls, faults, observations, right, timed)
     bottom = timeline.draw(sketch, top) if timeline.items else top - _MARGIN
@@ -126,20 +127,24 @@ def plot_anomaly(
     for kind in dict.fromkeys(get_edge_kind(edge.kind) for edge in cycle):
         legend.append(_LegendEntry(kind.title, ShapeStyle(kind.color), None))
     bottom = _add_legend(sketch, legend, bottom + 10, right) + 4
-    if anomaly.log_entries:
-        bottom = _add_logs(sketch, anomaly.log_entries, bottom + 6, right)
+    if anomaly.proof.list_exhibits(QuotedLogEntry):
+        bottom = _add_logs(sketch, anomaly.proof.list_exhibits(QuotedLogEntry), bottom + 6, right)
     notes_font = _NOTE_FONT
-    if anomaly.notes and not cycle and not anomaly.proof:  # The notes explain the violation.
+    if (
+        anomaly.proof.notes and not cycle and not anomaly.proof.cites_micro_ops
+    ):  # The notes explain the violation.
         notes_font = _EXPLANATION_FONT
         bottom = sketch.add_paragraph(
             _MARGIN, bottom + 6, right - _MARGIN, CYCLE_HEADING, _HEADING_FONT
         )
-    own_notes = () if anomaly.proof else anomaly.notes  # The proof's panel has them.
+    own_notes = (
+        () if anomaly.proof.cites_micro_ops else anomaly.proof.notes
+    )  # The proof's panel has them.
     for notes, font in ((own_notes, notes_font), (timeline.list_footnotes(), _NOTE_FONT)):
         for note in map(sanitize_line, notes):
             bottom = sketch.add_paragraph(_MARGIN, bottom + 2, right - _MARGIN, note, font)
     if cycle:
-        marked = [i for i in (_get_culprit(anomaly), *anomaly.similar_ops) if i is not None]
+        marked = anomaly.proof.blamed
         corner = (_CYCLE_LEFT, top)
         cycle_bottom = draw_cycle(sketch, cycle, timeline.items, marked, corner, WIDTH - _MARGIN)
         bottom = max(bottom, cycle_bottom)
@@ -154,10 +159,9 @@ def _add_header(sketch: Sketch, title: str, anomaly: Anomaly) -> float:
     bottom = sketch.add_paragraph(_MARGIN + 13, 17, width - 13, sanitize_line(title), _TITLE_FONT)
     sketch.add_box(Area(_MARGIN, 18, _MARGIN + 5, bottom - 1), ShapeStyle(RED))
     # A description may begin with the label of the wrong operation, which is drawn below that.
-    description = anomaly.description.removeprefix(f"{anomaly.violation_label}: ")
-    description = description.replace(anomaly.fault_context, "")  # The timeline shows the faults.
+    description = anomaly.description.removeprefix(f"{anomaly.proof.label}: ")
     description = capitalize_sentence(sanitize_line(description))
-    if anomaly.proof:  # Its panel has the sentences of the description.
+    if anomaly.proof.cites_micro_ops:  # Its panel has the sentences of the description.
         description = format_violated_level(anomaly)
     bottom = sketch.add_paragraph(_MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT)
     if rule := get_broken_rule(anomaly):
@@ -249,7 +253,7 @@ class _AnomalyTimeline:
         self._right = right
         self._timed = timed
         self._calls = [calls[index] for index in _select_drawn_ops(anomaly, calls)]
-        self._events = [event for event in observations if event.index in anomaly.observations]
+        self._events = [event for event in observations if event.index in anomaly.proof.events]
         self.items = describe_proof_items(anomaly, calls, self._events)
         event_times = [event.time for event in self._events]
         self._start, self._end = compute_time_window(anomaly, calls, event_times)
@@ -331,7 +335,7 @@ class _AnomalyTimeline:
             calls = [call for call in self._calls if call.invoke.process == process]
             nodes = list(dict.fromkeys(call.served_by for call in calls if call.served_by))
             intervals = [self._build_op_interval(call, names_node=len(nodes) > 1) for call in calls]
-            for period in self._anomaly.client_periods:
+            for period in self._anomaly.proof.list_exhibits(ClientPeriod):
                 if period.process == process:
                     span = (self._scale(period.start), self._scale(period.end))
                     label = sanitize_line(period.label)
@@ -372,19 +376,19 @@ class _AnomalyTimeline:
         anomaly = self._anomaly
         index = call.invoke.index
         fill = OUTCOME_COLORS[call.outcome]
-        if index == _get_culprit(anomaly) or index in anomaly.similar_ops:
+        if index in anomaly.proof.blamed:
             style = ShapeStyle(fill, RED, 2.2)
         else:
-            style = ShapeStyle(fill, TEXT_COLOR, 1.0, is_dashed=index in anomaly.optional_ops)
+            style = ShapeStyle(fill, TEXT_COLOR, 1.0, is_dashed=index in anomaly.proof.optional_ops)
         tag = self._format_tag(index)
 
         item = self.items[index]
-        label = item.name if anomaly.op_names and item.name else item.label
+        label = item.name if anomaly.proof.cites_micro_ops and item.name else item.label
         if names_node and call.served_by:
             label += f" · {sanitize_line(call.served_by)}"
         if call.last_op.session is not UNSET and self._has_several_sessions(call.invoke.process):
             label += f" · session {format_unquoted(call.last_op.session)}"
-        position = dict(anomaly.position_labels).get(index)
+        position = anomaly.proof.positions.get(index)
         if position:
             label += f" · {sanitize_line(position)}"
         start = self._scale(call.invoke.time)
@@ -411,9 +415,9 @@ class _AnomalyTimeline:
         )
 
     def _format_tag(self, index: int) -> str:
-        if index != _get_culprit(self._anomaly):
+        if index not in self._anomaly.proof.blamed[:1]:
             return ""
-        return sanitize_line(self._anomaly.violation_label) or "fits no valid order"
+        return sanitize_line(self._anomaly.proof.label) or "fits no valid order"
 
     def list_legend_entries(self) -> list[_LegendEntry]:
         """Return an entry for each kind of operation and event that is drawn."""
@@ -424,8 +428,10 @@ class _AnomalyTimeline:
                 shape = IntervalShape.OPEN_BAR if outcome == INFO else IntervalShape.BAR
                 entries.append(_LegendEntry(meaning, ShapeStyle(OUTCOME_COLORS[outcome]), shape))
         anomaly = self._anomaly
-        if set(anomaly.optional_ops) - {anomaly.violating_op, *anomaly.similar_ops}:
-            meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "its result does not matter"
+        if set(anomaly.proof.optional_ops) - set(anomaly.proof.blamed):
+            meaning = (
+                EARLY_EFFECT_NOTE if anomaly.proof.start_states else "its result does not matter"
+            )
             style = ShapeStyle("white", TEXT_COLOR, 1.0, is_dashed=True)
             entries.append(_LegendEntry(meaning, style, IntervalShape.BAR))
         if self._faults and self.items:
@@ -450,15 +456,15 @@ class _AnomalyTimeline:
                 "One process used several sessions. Linearizability applies across sessions, but "
                 "weaker guarantees, such as reading one's own writes, apply only within each."
             )
-        if not anomaly.proof and not get_cycle(anomaly):
+        if not anomaly.proof.cites_micro_ops and not anomaly.proof.cycle:
             notes.append(NO_CYCLE_NOTE)
-        op_count = len(anomaly.involved_ops) + anomaly.omitted_op_count
+        op_count = len(anomaly.proof.ops) + anomaly.proof.omitted_op_count
         if len(self._calls) < op_count:
             notes.append(
                 f"Only {len(self._calls)} of the {op_count:,} operations involved are drawn."
             )
-        elif anomaly.verified and (anomaly.start_states or not get_cycle(anomaly)):
-            start = describe_start_states(anomaly.start_states)
+        elif anomaly.proof.verified and (anomaly.proof.start_states or not anomaly.proof.cycle):
+            start = describe_start_states(anomaly.proof.start_states)
             notes.append(f"These operations have no valid order{start}.")
         if self._omitted_fault_count:
             omitted = pluralize(self._omitted_fault_count, "more fault")
@@ -466,14 +472,9 @@ class _AnomalyTimeline:
         return notes
 
 
-def _get_culprit(anomaly: Anomaly) -> int | None:
-    """Return the index of the operation or event that is marked as wrong, if any."""
-    return anomaly.violating_op if anomaly.violating_event is None else anomaly.violating_event
-
-
 def _select_drawn_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
-    if anomaly.edges or anomaly.proof:
-        return select_counterexample_ops(anomaly, calls, len(anomaly.counterexample) + 1)
+    if anomaly.proof.edges:
+        return select_counterexample_ops(anomaly, calls, len(anomaly.proof.ops) + 1)
     return select_counterexample_ops(anomaly, calls, MAX_OPS_WITHOUT_CYCLE)
 
 
@@ -502,7 +503,7 @@ def _list_times(
         return_time = get_return_time(call)
         if return_time is not None:
             times.append(return_time)
-    for period in anomaly.client_periods:
+    for period in anomaly.proof.list_exhibits(ClientPeriod):
         times += [period.start, period.end]
     return times
 
@@ -513,12 +514,12 @@ def compute_time_window(
     """Return the time range to plot for an anomaly, with 10% padding on each side.
 
     The range covers the operations in the counterexample and all `observation_times`, which are the
-    times of events such as watch events. It extends to `anomaly.plot_until` if that is set.
+    times of events such as watch events. It extends to `anomaly.next_fault_time` if that is set.
     """
     drawn = [calls[index] for index in _select_drawn_ops(anomaly, calls)]
     times = _list_times(anomaly, drawn, observation_times)
-    if anomaly.plot_until is not None:
-        times.append(anomaly.plot_until)
+    if anomaly.next_fault_time is not None:
+        times.append(anomaly.next_fault_time)
 
     first = min(times, default=anomaly.window[0])
     last = max(times, default=anomaly.window[1])

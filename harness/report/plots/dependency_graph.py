@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from weaklink.checker.interface import DependencyEdge
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
@@ -37,7 +37,7 @@ _EVIDENCE_CAPTION = "forced by"
 
 def draw_cycle(
     sketch: Sketch,
-    cycle: Sequence[DependencyEdge],
+    cycle: Sequence[ProofEdge],
     items: Mapping[int, ProofItem],
     marked: Collection[int],
     top_left: tuple[float, float],
@@ -60,8 +60,10 @@ def draw_cycle(
     arrow_x = box_left + _ARROW_INDENT
     first_box_y = y + 11
     for edge in cycle:
-        style = _VIOLATION_STYLE if edge.source in marked else _ITEM_STYLE
-        box_bottom = _add_item(sketch, items[edge.source], (box_left, y), right, _ITEM_FONT, style)
+        style = _VIOLATION_STYLE if edge.source.op in marked else _ITEM_STYLE
+        box_bottom = _add_item(
+            sketch, items[edge.source.op], (box_left, y), right, _ITEM_FONT, style
+        )
         y = _add_reason(sketch, edge, items, (box_left + _REASON_INDENT, box_bottom + 6), right) + 8
         path = [(arrow_x, box_bottom), (arrow_x, y - 1)]
         if edge is cycle[-1]:
@@ -72,7 +74,7 @@ def draw_cycle(
 
 def _add_reason(
     sketch: Sketch,
-    edge: DependencyEdge,
+    edge: ProofEdge,
     items: Mapping[int, ProofItem],
     top_left: tuple[float, float],
     right: float,
@@ -81,11 +83,13 @@ def _add_reason(
     left, y = top_left
     kind = get_edge_kind(edge.kind)
     y = sketch.add_paragraph(left, y, right - left, kind.title, Font(9, kind.color, "bold"))
-    y = sketch.add_paragraph(left, y, right - left, sanitize_line(edge.label), _REASON_FONT)
+    y = sketch.add_paragraph(left, y, right - left, sanitize_line(edge.reason), _REASON_FONT)
     if edge.evidence:
         left = sketch.add_text(left, y + 7, _EVIDENCE_CAPTION, _NOTE_FONT) + 6
-    for index in edge.evidence:
-        y = _add_item(sketch, items[index], (left, y + 3), right, _EVIDENCE_FONT, _EVIDENCE_STYLE)
+    for cited in edge.evidence:
+        y = _add_item(
+            sketch, items[cited.op], (left, y + 3), right, _EVIDENCE_FONT, _EVIDENCE_STYLE
+        )
     return y
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.durations import Nanos, format_time
 from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.history.formatting import format_client
@@ -47,7 +47,9 @@ def plot_timeline(
     `concurrency` client threads has one row, even if its process number changed during the run.
     """
     calls = index_calls(history) if anomalies else {}
-    errors = [calls[anomaly.violating_op] for anomaly in anomalies if anomaly.violating_op in calls]
+    errors = [
+        calls[anomaly.proof.culprit] for anomaly in anomalies if anomaly.proof.culprit in calls
+    ]
     first_error = min(errors, key=lambda call: call.invoke.time, default=None)
     shown_calls = select_nearest_calls(
         history.calls, first_error.invoke.time if first_error else 0, max_ops

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from markupsafe import Markup
 
-from weaklink.checker.interface import CONFLICT, Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import CONFLICT
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
@@ -77,7 +78,7 @@ def _add_sentences(sketch: Sketch, anomaly: Anomaly, top_left: Point, right: flo
     left, y = top_left
     width = right - left
     y = sketch.add_paragraph(left, y, width, format_conclusion(anomaly), _CONCLUSION_FONT)
-    for number, statement in enumerate(anomaly.proof, 1):
+    for number, statement in enumerate(anomaly.proof.edges, 1):
         y += _SENTENCE_GAP
         font = Font(_SENTENCE_FONT.size, _KIND_COLORS[statement.kind], "bold")
         sketch.add_text(left, y, str(number), font)
@@ -85,7 +86,7 @@ def _add_sentences(sketch: Sketch, anomaly: Anomaly, top_left: Point, right: flo
         y = sketch.add_paragraph(
             left + _SYMBOL_WIDTH, y, width - _SYMBOL_WIDTH, text, _SENTENCE_FONT
         )
-    for note in map(sanitize_line, anomaly.notes):
+    for note in map(sanitize_line, anomaly.proof.notes):
         y = sketch.add_paragraph(left, y + _SENTENCE_GAP, width, note, _SENTENCE_FONT)
     return y
 

@@ -19,7 +19,8 @@ from math import inf
 
 from msgspec import Struct
 
-from weaklink.checker.interface import CONFLICT, Anomaly, ProofStatement
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import CONFLICT, ProofEdge
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_route
 from weaklink.harness.history.history import Call
@@ -100,7 +101,7 @@ class ProofArrow(Struct, frozen=True):
         leader: The ends of a line from the edge to a label that is not next to it, or nothing.
     """
 
-    statement: ProofStatement
+    statement: ProofEdge
     points: list[Point]
     head: list[Point]
     label: LayoutBox
@@ -150,7 +151,7 @@ class _Route(Struct):
     """The course of the edge of statement `index`. `track_y` has its height in each channel."""
 
     index: int
-    statement: ProofStatement
+    statement: ProofEdge
     source: _Port
     target: _Port
     gutter_x: float | None = None
@@ -179,7 +180,7 @@ def lay_out_transactions(anomaly: Anomaly, calls: Mapping[int, Call]) -> Transac
         calls: At least the operations of its counterexample, by invocation index.
 
     Returns:
-        A row for each of `anomaly.op_names`, and an arrow for each statement that has a `kind`.
+        A row for each transaction, and an arrow for each statement that has a `kind`.
     """
     return _LayoutBuilder(anomaly, calls).build()
 
@@ -195,25 +196,25 @@ class _LayoutBuilder:
         self._verticals: dict[int, list[float]] = defaultdict(list)  # Their x, by channel.
         self._cited_keys = {
             value_key(list_micro_ops(calls[op])[position][1])
-            for op, _ in anomaly.op_names
+            for op in anomaly.proof.ops
             for position in find_cited_micro_ops(anomaly, op)
         }
         self._appends = {
             (value_key(key), value_key(value))
-            for op, _ in anomaly.op_names
+            for op in anomaly.proof.ops
             for f, key, value in list_micro_ops(calls[op])
             if f == "append"
         }
 
     def build(self) -> TransactionLayout:
-        names = dict(self._anomaly.op_names)
+        names = self._anomaly.proof.names
         captions = {op: _format_caption(self._calls[op]) for op in names}
         indent = max(LAYOUT_FONT.measure(names[op] + captions[op]) for op in names) + 4 * _PADDING
         rows = [self._add_row(op, names[op], captions[op], indent) for op in names]
         right = max(box.right for line in self._lines for box in line) + _GAP
         routes = [
             self._choose_ports(index, statement)
-            for index, statement in enumerate(self._anomaly.proof)
+            for index, statement in enumerate(self._anomaly.proof.edges)
             if statement.kind
         ]
         self._assign_gutters(routes, right)
@@ -283,7 +284,7 @@ class _LayoutBuilder:
             if index + 1 in cited or (value_key(key), value_key(element)) in self._appends
         ]
 
-    def _choose_ports(self, index: int, statement: ProofStatement) -> _Route:
+    def _choose_ports(self, index: int, statement: ProofEdge) -> _Route:
         """Attach an edge to the sides of its anchors that face each other, or else below both."""
         source = self._anchors[statement.source.op, statement.source.position]
         target = self._anchors[statement.target.op, statement.target.position]

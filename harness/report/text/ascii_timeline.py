@@ -8,7 +8,9 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.checker.interface import OTHER_VALUE, Anomaly, CheckResult
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import OTHER_VALUE, Proof
 from weaklink.harness.base.text import join_with_conjunction, sanitize_line
 from weaklink.harness.history.formatting import (
     format_call_interval,
@@ -20,7 +22,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.history.values import to_json_data, value_key
 from weaklink.harness.report.edge_kinds import get_edge_kind
-from weaklink.harness.report.proof_steps import describe_proof_items, get_cycle, name_anomaly_ops
+from weaklink.harness.report.proof_steps import describe_proof_items
 from weaklink.harness.report.proof_text import format_conclusion, format_op_label, format_statement
 from weaklink.harness.report.swimlanes import (
     find_related_observations,
@@ -65,10 +67,10 @@ def format_timeline(
     `timed` is false, times are omitted. Returns no lines if the anomaly has operations, but `calls`
     has none of them.
     """
-    involved = sorted(anomaly.involved_ops)
+    involved = sorted(anomaly.proof.ops)
     op_indices = [index for index in involved if index in calls][-MAX_TIMELINE_OPS:]
     if not involved:
-        lines = [*describe_edges(anomaly, calls, observations), *anomaly.explanation]
+        lines = [*describe_edges(anomaly, calls, observations), *anomaly.proof.explanation]
         return [_to_ascii(line) for line in lines]
     if not op_indices:
         return []
@@ -85,7 +87,7 @@ def format_timeline(
 
     footer = [
         *describe_edges(anomaly, calls, observations),
-        *(_to_ascii(note) for note in anomaly.explanation),
+        *(_to_ascii(note) for note in anomaly.proof.explanation),
     ]
     return [_format_heading(anomaly, len(op_indices)), *(line.rstrip() for line in table), *footer]
 
@@ -93,12 +95,14 @@ def format_timeline(
 def _format_heading(anomaly: Anomaly, count: int) -> str:
     """Format the line above an ASCII timeline that shows `count` of an anomaly's operations."""
     subject = "one operation" if count == 1 else f"{count} operations"
-    omitted = len(anomaly.involved_ops) - count + anomaly.omitted_op_count
+    omitted = len(anomaly.proof.ops) - count + anomaly.proof.omitted_op_count
     if omitted:
         subject = f"the last {count} of {count + omitted:,} operations"
-    if anomaly.verified:
-        start_text = describe_start_states(anomaly.start_states)
-        qualifier = "" if anomaly.notes else " (checked in isolation)"  # Notes explain the check.
+    if anomaly.proof.verified:
+        start_text = describe_start_states(anomaly.proof.start_states)
+        qualifier = (
+            "" if anomaly.proof.notes else " (checked in isolation)"
+        )  # Notes explain the check.
         return f"{subject} that cannot be put in any valid order{start_text}{qualifier}:"
     return f"{subject} involved in the anomaly:"
 
@@ -138,12 +142,12 @@ def _build_rows(
     column = {(i, is_end): position * step for position, (_, is_end, i) in enumerate(events)}
     last_column = len(events) * step
     has_multiple_keys = len({value_key(calls[i].invoke.key) for i in op_indices}) > 1
-    names = name_anomaly_ops(anomaly)
+    names = anomaly.proof.names
     rows = []
     for i in op_indices:
         start = column[i, 0]
         end = column.get((i, 1), last_column)
-        fill = "=" if i == anomaly.violating_op else "-"
+        fill = "=" if i == anomaly.proof.culprit else "-"
         tip = "|" if ends[i] is not None else ">"
         bar = " " * start + "|" + fill * max(end - start - 1, 1) + tip
         key = calls[i].invoke.key
@@ -152,7 +156,7 @@ def _build_rows(
         )
         operation = _to_ascii(key_prefix + format_op_label(anomaly, calls[i]))
         remark = _format_remark(anomaly, i, calls[i], timed)
-        letter = "" if anomaly.op_names else f"{names[i]:>2}"
+        letter = "" if anomaly.proof.cites_micro_ops else f"{names[i]:>2}"
         rows.append(
             AsciiTimelineRow(letter, _to_ascii(format_route(calls[i])), operation, bar, remark)
         )
@@ -165,10 +169,12 @@ def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str
     `index` is the history index of `call`. If `timed` is false, the interval is omitted.
     """
     remarks = [format_call_interval(call)] if timed else []
-    if index == anomaly.violating_op:
-        remarks.append(sanitize_line(anomaly.violation_label) or "cannot be linearized")
-    elif index in anomaly.optional_ops:
-        remarks.append(EARLY_EFFECT_NOTE if anomaly.start_states else "its result does not matter")
+    if index == anomaly.proof.culprit:
+        remarks.append(sanitize_line(anomaly.proof.label) or "cannot be linearized")
+    elif index in anomaly.proof.optional_ops:
+        remarks.append(
+            EARLY_EFFECT_NOTE if anomaly.proof.start_states else "its result does not matter"
+        )
     return "; ".join(filter(None, remarks))
 
 
@@ -179,23 +185,23 @@ def describe_edges(
 
     The lines refer to operations by their names, and describe the events among `observations`.
     """
-    if anomaly.proof:
+    if anomaly.proof.cites_micro_ops:
         return _describe_proof(anomaly)
     items = describe_proof_items(anomaly, calls, observations)
     lines = []
-    for edge in get_cycle(anomaly):
-        source = items[edge.source].name or items[edge.source].text
-        target = items[edge.target].name or items[edge.target].text
+    for edge in anomaly.proof.cycle:
+        source = items[edge.source.op].name or items[edge.source.op].text
+        target = items[edge.target.op].name or items[edge.target.op].text
         kind = get_edge_kind(edge.kind)
         lines.append(
-            _to_ascii(f"{source} before {target} ({kind.term}): {edge.label or kind.words}")
+            _to_ascii(f"{source} before {target} ({kind.term}): {edge.reason or kind.words}")
         )
     return lines
 
 
 def _describe_proof(anomaly: Anomaly) -> list[str]:
     lines = [_to_ascii(format_conclusion(anomaly))]
-    for number, statement in enumerate(anomaly.proof, 1):
+    for number, statement in enumerate(anomaly.proof.edges, 1):
         lines.append(f"({number}) {format_statement(anomaly, statement)}")
     return lines
 
@@ -209,34 +215,40 @@ def _to_ascii(text: str) -> str:
 
 def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, object]:
     """Convert an anomaly to the JSON-compatible data that `--json` prints."""
-    op_indices = [i for i in sorted(anomaly.involved_ops) if i in calls]
-    proof = anomaly.minimal_proof
+    minimal_proof = anomaly.minimal_proof
     return {
-        "description": anomaly.description,
+        "description": anomaly.message,
         "kind": anomaly.kind,
         "key": to_json_data(anomaly.key),
-        "violating_op": anomaly.violating_op,
-        "verified": anomaly.verified,
-        "counterexample": [_call_to_dict(anomaly, i, calls[i]) for i in op_indices],
-        "edges": [
-            {
-                "source": e.source,
-                "target": e.target,
-                "kind": e.kind,
-                "label": e.label,
-                "evidence": list(e.evidence),
-            }
-            for e in anomaly.edges
-        ],
-        "op_names": [{"op": op, "name": name} for op, name in name_anomaly_ops(anomaly).items()],
-        "start_states": list(anomaly.start_states),
         "window": list(anomaly.window),
-        "notes": list(anomaly.explanation),
-        "minimal_proof": anomaly_to_dict(proof, calls) if proof else None,
+        **_proof_to_dict(anomaly.proof, calls),
+        "minimal_proof": _proof_to_dict(minimal_proof, calls) if minimal_proof else None,
     }
 
 
-def _call_to_dict(anomaly: Anomaly, index: int, call: Call) -> dict[str, object]:
+def _proof_to_dict(proof: Proof, calls: Mapping[int, Call]) -> dict[str, object]:
+    op_indices = [i for i in sorted(proof.ops) if i in calls]
+    return {
+        "violating_op": proof.culprit,
+        "verified": proof.verified,
+        "counterexample": [_call_to_dict(proof, i, calls[i]) for i in op_indices],
+        "edges": [
+            {
+                "source": edge.source.op,
+                "target": edge.target.op,
+                "kind": edge.kind,
+                "label": edge.reason,
+                "evidence": sorted(proof.list_evidence(edge)),
+            }
+            for edge in proof.cycle
+        ],
+        "op_names": [{"op": op, "name": name} for op, name in proof.names.items()],
+        "start_states": list(proof.start_states),
+        "notes": list(proof.explanation),
+    }
+
+
+def _call_to_dict(proof: Proof, index: int, call: Call) -> dict[str, object]:
     """Convert the counterexample operation at history index `index` to JSON-compatible data."""
     completion = call.completion
     return {
@@ -251,7 +263,7 @@ def _call_to_dict(anomaly: Anomaly, index: int, call: Call) -> dict[str, object]
         else None,
         "call": call.invoke.time,
         "return": get_return_time(call),
-        "optional": index in anomaly.optional_ops,
+        "optional": index in proof.optional_ops,
     }
 
 
@@ -268,11 +280,11 @@ def _to_json_value(value: Any) -> Any:
 def format_anomalies(history: History, result: CheckResult) -> list[str]:
     """Format the first few anomalies as text timelines of their conflicting operations."""
     anomalies = result.anomalies[:MAX_ANOMALIES_SHOWN]
-    calls = index_calls(history, {i for a in anomalies for i in a.involved_ops})
+    calls = index_calls(history, {i for a in anomalies for i in a.proof.ops})
     text_lines: list[str] = []
     for index, anomaly in enumerate(anomalies):
         if index:
-            text_lines += ["", sanitize_line(anomaly.description)]
+            text_lines += ["", sanitize_line(anomaly.message)]
         events = find_related_observations(anomaly, history)
         text_lines += format_timeline(anomaly, calls, events, timed=history.is_timed)
     return text_lines
@@ -281,8 +293,6 @@ def format_anomalies(history: History, result: CheckResult) -> list[str]:
 def serialize_anomalies(history: History, result: CheckResult) -> tuple[dict[str, object], ...]:
     """Convert all anomalies to JSON-compatible dictionaries."""
     proofs = [anomaly.minimal_proof for anomaly in result.anomalies if anomaly.minimal_proof]
-    calls = index_calls(
-        history,
-        {i for a in (*result.anomalies, *proofs) for i in a.involved_ops},
-    )
+    proofs += [anomaly.proof for anomaly in result.anomalies]
+    calls = index_calls(history, {index for proof in proofs for index in proof.ops})
     return tuple(anomaly_to_dict(anomaly, calls) for anomaly in result.anomalies)

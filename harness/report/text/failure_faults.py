@@ -9,7 +9,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.interface import Anomaly, CheckResult, LogExcerpt, Verdict
+from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import ClientPeriod
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos, format_duration, format_time
 from weaklink.harness.base.text import join_with_conjunction, pluralize, sanitize_line
@@ -56,8 +58,8 @@ def find_failure_time(
     times = [
         time for finding in findings[:1] if isinstance(time := finding.details.get("time_ns"), int)
     ]
-    if anomaly and anomaly.violating_op is not None and anomaly.violating_op in calls:
-        times += [calls[anomaly.violating_op].end_time, anomaly.plot_until or 0]
+    if anomaly and anomaly.proof.culprit is not None and anomaly.proof.culprit in calls:
+        times += [calls[anomaly.proof.culprit].end_time, anomaly.next_fault_time or 0]
     return max(times, default=None)
 
 
@@ -116,7 +118,7 @@ def describe_faults_near_violation(
         return ()
     check = outcomes[violated[0]]
     anomaly = next(iter(results[violated[0]].anomalies), None)
-    indexes = anomaly.involved_ops if anomaly else set()
+    indexes = set(anomaly.proof.ops) if anomaly else set()
     calls = index_calls(history, indexes) if anomaly else {}
     time = find_failure_time(anomaly, calls, check.findings, check.log_excerpts)
     all_faults = list_faults_until(history, history.end_time)
@@ -185,9 +187,9 @@ def describe_lost_session(history: History, anomaly: Anomaly | None) -> str:
     """
     if anomaly is None:
         return ""
-    events = [history.ops[index] for index in anomaly.observations]
+    events = [history.ops[index] for index in anomaly.proof.events]
     expiries = [event for event in events if (event.f, event.value) == ("session", "expired")]
-    pauses = [period for period in anomaly.client_periods if period.is_pause]
+    pauses = [period for period in anomaly.proof.list_exhibits(ClientPeriod) if period.is_pause]
     if pauses:
         longest = max(pauses, key=lambda period: period.end - period.start)
         duration = format_duration(longest.end - longest.start)
@@ -203,7 +205,7 @@ def _list_failure_moments(
 
     A write may be lost long before a read shows that, so a fault near either one matters.
     """
-    indexes = anomaly.involved_ops if anomaly else set()
+    indexes = set(anomaly.proof.ops) if anomaly else set()
     return [time, *(calls[index].end_time for index in indexes if index in calls)]
 
 
@@ -258,7 +260,7 @@ def describe_cause(
 
 def _describe_spellings(anomaly: Anomaly | None, calls: Mapping[int, Call]) -> str:
     """Name the spellings of an anomaly's operations in a sentence, the most frequent first."""
-    indexes = sorted(anomaly.involved_ops & calls.keys()) if anomaly else []
+    indexes = sorted(calls.keys() & anomaly.proof.ops) if anomaly else []
     counts = Counter(name for index in indexes for name in calls[index].last_op.spellings)
     names = [f"`{sanitize_line(name)}`" for name, _ in counts.most_common()]
     if not names:
@@ -267,7 +269,9 @@ def _describe_spellings(anomaly: Anomaly | None, calls: Mapping[int, Call]) -> s
 
 
 def _has_pause(anomaly: Anomaly | None) -> bool:
-    return anomaly is not None and any(period.is_pause for period in anomaly.client_periods)
+    return anomaly is not None and any(
+        period.is_pause for period in anomaly.proof.list_exhibits(ClientPeriod)
+    )
 
 
 def describe_trigger(faults: Sequence[ReportedFault], moments: Sequence[Nanos]) -> str:

@@ -16,7 +16,8 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta, Struct, ValidationError
 from msgspec.structs import asdict, replace
 
-from weaklink.checker.interface import Anomaly, Verdict, format_log_excerpts
+from weaklink.checker.interface import Verdict, format_log_excerpts
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos, format_time
 from weaklink.harness.base.error_codes import ErrorCode
@@ -37,7 +38,6 @@ from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
-from weaklink.harness.report.proof_steps import name_anomaly_ops
 from weaklink.harness.report.proof_text import format_op_label
 from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import (
@@ -222,13 +222,13 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     if error:
         details = str(error)
     elif anomaly:
-        details = anomaly.description
+        details = anomaly.message
     else:
         details = failures[check].message or ""
     excerpts = failures[check].log_excerpts if failures else ()
     findings = failures[check].findings if failures else ()
     details = "\n".join([details, *format_log_excerpts(excerpts, details)])
-    calls = index_calls(history, anomaly.involved_ops) if anomaly else {}
+    calls = index_calls(history, anomaly.proof.ops) if anomaly else {}
     failure_time = find_failure_time(anomaly, calls, findings, excerpts)
     if failure_time is None:
         failure_time = history.end_time
@@ -478,17 +478,17 @@ def _describe_operations(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
 ) -> tuple[ReportedOperation, ...]:
     """Return the failure report's entry for each operation of an anomaly's counterexample."""
-    positions = dict(anomaly.position_labels)
-    names = name_anomaly_ops(anomaly)
+    positions = anomaly.proof.positions
+    names = anomaly.proof.names
     operations = []
-    violation = sanitize_line(anomaly.violation_label) or "cannot be linearized"
+    violation = sanitize_line(anomaly.proof.label) or "cannot be linearized"
     for index in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
         call = calls[index]
         position = call.completion.position if call.completion else UNSET
         position_text = positions.get(index, "")
         if not position_text and position not in (UNSET, None):
             position_text = _format_position(position)
-        if anomaly.op_names:
+        if anomaly.proof.cites_micro_ops:
             description = format_op_label(anomaly, call).removeprefix(f"{names.get(index)}: ")
         else:
             description = _describe_call_in_full(call)
@@ -507,7 +507,7 @@ def _describe_operations(
                 interval=format_call_interval(call),
                 position=position_text,
                 violation=violation
-                if index in (anomaly.violating_op, *anomaly.similar_ops)
+                if index in (anomaly.proof.culprit, *anomaly.proof.blamed)
                 else "",
                 cluster_state=_build_cluster_state(
                     history, faults, call.invoke.time, call.end_time
@@ -549,7 +549,7 @@ def _describe_conflict(
     op_indices = select_counterexample_ops(anomaly, calls, MAX_OPERATIONS)
     observations = find_related_observations(anomaly, history)
     lines = describe_edges(anomaly, calls, observations)
-    if omitted := len(anomaly.involved_ops) - len(op_indices) + anomaly.omitted_op_count:
+    if omitted := len(anomaly.proof.ops) - len(op_indices) + anomaly.proof.omitted_op_count:
         lines.append(f"{omitted:,} more operations are part of the contradiction")
     lines += [
         f"a client saw {op.f} {format_unquoted(op.value, MAX_LINE_CHARS)} at {format_time(op.time)}"
@@ -557,7 +557,10 @@ def _describe_conflict(
     ]
     return (
         *lines,
-        *(sanitize_line(note)[: 2 * MAX_LINE_CHARS] for note in anomaly.explanation[:MAX_NOTES]),
+        *(
+            sanitize_line(note)[: 2 * MAX_LINE_CHARS]
+            for note in anomaly.proof.explanation[:MAX_NOTES]
+        ),
     )
 
 

@@ -9,7 +9,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly, Verdict
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_unquoted

@@ -169,7 +169,7 @@ def _find_check_of_stale_reads(
     result = results.get("consistency")
     if result and capabilities.permits_session_anomalies and plan.workload.name == "register":
         # An anomaly without a cycle, such as a value that was never written, is no stale read.
-        return "consistency" if all(anomaly.edges for anomaly in result.anomalies) else ""
+        return "consistency" if all(anomaly.proof.cycle for anomaly in result.anomalies) else ""
     return ""
 
 

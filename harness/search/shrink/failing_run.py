@@ -110,12 +110,12 @@ def make_failing_run(
         return replace(run, failure_time=stop_time)
 
     anomaly = result.anomalies[0]
-    op_indexes = anomaly.involved_ops
+    op_indexes = set(anomaly.proof.ops)
     counterexample = {
         index: call for index, call in enumerate(history.calls) if call.invoke.index in op_indexes
     }
 
-    events = [op for op in history.ops if op.index in anomaly.observations]
+    events = [op for op in history.ops if op.index in anomaly.proof.events]
     for call in counterexample.values():
         if call.completion and call.completion.type != INFO:
             events.append(call.completion)

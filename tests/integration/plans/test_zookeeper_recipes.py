@@ -15,6 +15,7 @@ from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.support.suites_plugin import list_variant_params
 from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.exhibits import ClientPeriod
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverMode
@@ -61,7 +62,7 @@ def test_stale_write_shows_two_clients_and_the_pause_and_expiry_of_the_first() -
 
     (write,) = select(drawing.ops, "write")
     old, new = sorted(select(drawing.ops, "acquire"), key=lambda op: op.result["token"])
-    (pause,) = anomaly.client_periods
+    (pause,) = anomaly.proof.list_exhibits(ClientPeriod)
     (expiry,) = drawing.events
     assert pause.process == old.process == write.process != new.process
     assert write.start <= pause.start < new.end < pause.end <= write.end

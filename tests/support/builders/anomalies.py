@@ -7,7 +7,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly, DependencyEdge
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import Proof, ProofEdge, make_vertices
 from weaklink.harness.base.durations import MS, SECOND, US
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
@@ -74,30 +75,26 @@ class AnomalyBuilder:
         history: History,
         counterexample: Sequence[int],
         violating_op: int,
-        edges: Sequence[DependencyEdge],
+        edges: Sequence[ProofEdge],
         message: str,
         key: Any = None,
     ) -> Anomaly:
         """Build an anomaly from `add_op` IDs."""
         indices = tuple(self.history_index(c) for c in counterexample)
         times = [history.ops[i].time for i in indices]
-        return Anomaly(
-            description=message,
-            violating_op=self.history_index(violating_op),
-            counterexample=indices,
-            window=(min(times) - 20 * MS, history.end_time),
-            edges=tuple(_renumber_edge(edge, self.history_index) for edge in edges),
-            key=key,
-        )
+        vertices = make_vertices(indices, self.history_index(violating_op))
+        proof = Proof(vertices, tuple(_renumber_edge(edge, self.history_index) for edge in edges))
+        return Anomaly(message, proof, (min(times) - 20 * MS, history.end_time), key)
 
 
-def _renumber_edge(edge: DependencyEdge, renumber: Callable[[int], int]) -> DependencyEdge:
-    return replace(
-        edge,
-        source=renumber(edge.source),
-        target=renumber(edge.target),
-        evidence=tuple(map(renumber, edge.evidence)),
-    )
+def with_proof(anomaly: Anomaly, **fields: Any) -> Anomaly:
+    """Return a copy of an anomaly with other values for some fields of its proof."""
+    return replace(anomaly, proof=replace(anomaly.proof, **fields))
+
+
+def _renumber_edge(edge: ProofEdge, renumber: Callable[[int], int]) -> ProofEdge:
+    source, target, *evidence = (renumber(cited.op) for cited in edge.citations)
+    return ProofEdge.between(source, target, edge.kind, edge.reason, evidence)
 
 
 def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, Anomaly]:
@@ -139,14 +136,16 @@ def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, 
         [old, new, read],
         read,
         [
-            DependencyEdge(new, read, "rt", "B finished 312 ms before C began."),
-            DependencyEdge(read, new, "rw", "C returned the value of A, which B replaced.", (old,)),
+            ProofEdge.between(new, read, "rt", "B finished 312 ms before C began."),
+            ProofEdge.between(
+                read, new, "rw", "C returned the value of A, which B replaced.", (old,)
+            ),
         ],
         "read by process 3 from n1 returned 4 at 12.353 s, 312 ms after write 7 had been "
-        "acknowledged; 352 ms after partition [n1] | [n2 n3]",
+        "acknowledged",
         key,
     )
-    return history, anomaly
+    return history, replace(anomaly, fault_context="; 352 ms after partition [n1] | [n2 n3]")
 
 
 def six_op_cycle_example() -> tuple[History, Anomaly]:
@@ -163,10 +162,10 @@ def six_op_cycle_example() -> tuple[History, Anomaly]:
     builder.add_fault("start", 590 * ms, {"fault": "kill", "state": "healed", "targets": ["n2"]})
     history = builder.build_history()
     edges = [
-        DependencyEdge(w2, r2, "wr", "D returned the value of B."),
-        DependencyEdge(r2, w1, "rw", "E returned 101 after D had finished.", (r3,)),
-        DependencyEdge(w1, r1, "wr", "C returned the value of A."),
-        DependencyEdge(r1, w2, "rw", "F returned 102 after C had finished.", (r4,)),
+        ProofEdge.between(w2, r2, "wr", "D returned the value of B."),
+        ProofEdge.between(r2, w1, "rw", "E returned 101 after D had finished.", (r3,)),
+        ProofEdge.between(w1, r1, "wr", "C returned the value of A."),
+        ProofEdge.between(r1, w2, "rw", "F returned 102 after C had finished.", (r4,)),
     ]
     op_ids = [w1, w2, r1, r2, r3, r4]
     message = "reads return 101, 102, 101, 102 one after the other, but each was written only once"
@@ -201,7 +200,10 @@ def microsecond_ops_example() -> tuple[History, Anomaly]:
         if name in ends:
             builder.add_fault(ends[name], end * s, {"fault": name, "state": "healed"})
     history = builder.build_history()
-    edges = [DependencyEdge(new, read, "rt"), DependencyEdge(read, new, "rw", evidence=(old,))]
+    edges = [
+        ProofEdge.between(new, read, "rt"),
+        ProofEdge.between(read, new, "rw", evidence=(old,)),
+    ]
     message = "read by process 2 returned a$b$c 5 s after it was replaced; " * 4
     return history, builder.build_anomaly(
         history, [old, new, read], read, edges, message, key="k/…ü 1"
@@ -218,8 +220,8 @@ def conflicting_cas_example() -> tuple[History, Anomaly]:
     pending = builder.add_op(4, "write", 5, 12 * MS, None)
     history = builder.build_history()
     edges = [
-        DependencyEdge(c1, c2, "rw", "Both replaced the value of A.", (w,)),
-        DependencyEdge(c2, c1, "rw", "Both replaced the value of A.", (w, r, pending)),
+        ProofEdge.between(c1, c2, "rw", "Both replaced the value of A.", (w,)),
+        ProofEdge.between(c2, c1, "rw", "Both replaced the value of A.", (w, r, pending)),
     ]
     message = "two compare-and-sets both replaced 1, which was written once"
     return history, builder.build_anomaly(
@@ -257,13 +259,13 @@ def concatenate_examples(
                 op.process + 100 * len(anomalies) if isinstance(op.process, int) else op.process
             )
             ops.append(replace(op, index=offset + op.index, time=start + op.time, process=process))
-        edges = [_renumber_edge(edge, offset.__add__) for edge in anomaly.edges]
+        edges = [_renumber_edge(edge, offset.__add__) for edge in anomaly.proof.cycle]
+        vertices = [
+            replace(vertex, index=offset + vertex.index) for vertex in anomaly.proof.vertices
+        ]
         shifted = replace(
-            anomaly,
-            violating_op=offset + anomaly.violating_op,
-            counterexample=tuple(offset + i for i in anomaly.counterexample),
+            with_proof(anomaly, vertices=tuple(vertices), edges=tuple(edges)),
             window=(start + anomaly.window[0], start + anomaly.window[1]),
-            edges=tuple(edges),
         )
         anomalies.append(shifted)
     return History(ops), tuple(anomalies)

@@ -10,7 +10,7 @@ from tests.support.oracles import isolation_levels, session_guarantees
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.transactions.isolation_levels import LEVELS
 from weaklink.harness.history.history import History
 

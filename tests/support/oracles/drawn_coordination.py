@@ -10,13 +10,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from math import inf
-from string import ascii_uppercase
 from typing import Any, Protocol
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import QuotedLogEntry
 from weaklink.harness.history.history import History
 
 ZXID = r"(\d+(?::\d+)?)"
@@ -102,11 +102,11 @@ def parse_zxid(text: str) -> int:
 
 def draw(anomaly: Anomaly, history: History) -> AnomalyDrawing:
     """Return what the plot of an anomaly shows."""
-    labels = dict(anomaly.position_labels)
+    labels = anomaly.proof.positions
     completions = {call.invoke.index: call.completion for call in history.calls}
-    letters = dict(zip(sorted(anomaly.counterexample), ascii_uppercase, strict=False))
+    letters = anomaly.proof.names
     items = {}
-    for index in (*anomaly.counterexample, *anomaly.observations):
+    for index in (*anomaly.proof.ops, *anomaly.proof.events):
         first = history.ops[index]
         last = completions.get(index) or first
         outcome = "info" if last is first else last.type
@@ -137,22 +137,22 @@ def draw(anomaly: Anomaly, history: History) -> AnomalyDrawing:
         )
     arrows = [
         DrawnArrow(
-            items[edge.source],
-            items[edge.target],
+            items[edge.source.op],
+            items[edge.target.op],
             edge.kind,
-            edge.label,
-            tuple(items[index] for index in edge.evidence),
+            edge.reason,
+            tuple(items[cited.op] for cited in edge.evidence),
         )
-        for edge in anomaly.edges
+        for edge in anomaly.proof.edges
     ]
-    ops = [items[index] for index in sorted(anomaly.counterexample)]
-    events = [items[index] for index in anomaly.observations]
+    ops = [items[index] for index in sorted(anomaly.proof.ops)]
+    events = [items[index] for index in anomaly.proof.events]
     log = []
-    for entry in anomaly.log_entries:
+    for entry in anomaly.proof.list_exhibits(QuotedLogEntry):
         place = re.fullmatch(rf"entry (\d+), zxid {ZXID}", entry.place)
         assert place is not None
         log.append(DrawnLogEntry(entry.node, int(place[1]), parse_zxid(place[2]), entry.text))
-    return AnomalyDrawing(ops, events, arrows, anomaly.notes, anomaly.description, log)
+    return AnomalyDrawing(ops, events, arrows, anomaly.proof.notes, anomaly.description, log)
 
 
 def find_flaws(drawing: AnomalyDrawing, rules: ProofRules) -> list[str]:

@@ -22,7 +22,7 @@ from itertools import combinations
 from math import inf
 from typing import Any, NamedTuple
 
-from weaklink.checker.interface import DependencyEdge
+from weaklink.checker.proof.proof import Citation, ProofEdge
 
 Fact = Callable[[Any], bool]  # About the state in which an operation took effect.
 _Outcome = tuple[bool | None, frozenset[Any]]
@@ -198,22 +198,22 @@ SPECIFICATIONS: dict[str, Specification] = {
 
 
 def find_flaw(
-    spec: Specification, ops: Sequence[DrawnOp], arrows: Sequence[DependencyEdge]
+    spec: Specification, ops: Sequence[DrawnOp], arrows: Sequence[ProofEdge]
 ) -> str | None:
     """Return what is wrong with the drawn operations and arrows, or None if they are a proof."""
-    sources = [arrow.source for arrow in arrows]
-    if [arrow.target for arrow in arrows] != [*sources[1:], *sources[:1]]:
+    sources = [arrow.source.op for arrow in arrows]
+    if [arrow.target.op for arrow in arrows] != [*sources[1:], *sources[:1]]:
         return "the arrows are not a cycle"
     if len(set(sources)) < max(len(sources), 2):
         return "the arrows are not one simple cycle"
-    if set(sources).union(*(arrow.evidence for arrow in arrows)) != {op.number for op in ops}:
+    if {cited.op for arrow in arrows for cited in arrow.citations} != {op.number for op in ops}:
         return "the cycle and its evidence are not the drawn operations"
     if has_valid_order(spec, ops):
         return "the operations are valid"
 
     for arrow in arrows:
         if not _is_justified(spec, ops, arrow):
-            return f"the arrow from {arrow.source} to {arrow.target} does not follow"
+            return f"the arrow from {arrow.source.op} to {arrow.target.op} does not follow"
 
     for op in ops:
         if not _is_needed_for_contradiction(spec, ops, op) and not _is_needed_as_source(
@@ -223,12 +223,12 @@ def find_flaw(
     return None
 
 
-def _is_justified(spec: Specification, ops: Sequence[DrawnOp], arrow: DependencyEdge) -> bool:
-    (source,) = (op for op in ops if op.number == arrow.source)
-    (target,) = (op for op in ops if op.number == arrow.target)
+def _is_justified(spec: Specification, ops: Sequence[DrawnOp], arrow: ProofEdge) -> bool:
+    (source,) = (op for op in ops if op.number == arrow.source.op)
+    (target,) = (op for op in ops if op.number == arrow.target.op)
     if arrow.kind == "rt":
         return source.precedes(target) and not arrow.evidence
-    evidence = [op for op in ops if op.number in arrow.evidence]
+    evidence = [op for op in ops if Citation(op.number) in arrow.evidence]
     return _follows_from_facts(spec, ops, source, target, evidence, arrow.kind)
 
 
@@ -248,14 +248,14 @@ def _is_needed_for_contradiction(spec: Specification, ops: Sequence[DrawnOp], op
 
 
 def _is_needed_as_source(
-    spec: Specification, ops: Sequence[DrawnOp], arrows: Sequence[DependencyEdge], op: DrawnOp
+    spec: Specification, ops: Sequence[DrawnOp], arrows: Sequence[ProofEdge], op: DrawnOp
 ) -> bool:
     """Return whether `op` is the last write that can explain what another operation found.
 
     A proof must show why that write does not help. One that began too late need not be shown.
     """
     states = [spec.initial, *(spec.apply(spec.initial, other) for other in ops)]
-    is_on_cycle = any(arrow.source == op.number for arrow in arrows)
+    is_on_cycle = any(arrow.source.op == op.number for arrow in arrows)
     for reader in ops:
         if reader == op or (reader.precedes(op) and not is_on_cycle):
             continue

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 import networkx as nx
 
-from weaklink.checker.interface import Anomaly, MicroOpCitation, ProofStatement
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import Citation, ProofEdge
 from weaklink.harness.history.history import History
 
 
@@ -29,26 +30,26 @@ class CitationVerifier:
 
     def verify(self) -> None:
         anomaly = self.anomaly
-        names = dict(anomaly.op_names)
-        assert set(names) == set(anomaly.counterexample)
+        names = anomaly.proof.names
+        assert set(names) == set(anomaly.proof.ops)
         assert len(set(names.values())) == len(names)
         for name, process in re.findall(r"(T\d+) is process (\d+)", anomaly.description):
             (op,) = (op for op in names if names[op] == name)
             assert self.calls[op].invoke.process == int(process)
-        for statement in anomaly.proof:
+        for statement in anomaly.proof.edges:
             cited_names = {names[citation.op] for citation in statement.citations}
-            text, _, refuted_cycle = statement.text.partition(" leads to a cycle of ")
+            text, _, refuted_cycle = statement.reason.partition(" leads to a cycle of ")
             assert set(re.findall(r"T\d+", text)) == cited_names
             if refuted_cycle:
-                premises = [anomaly.proof[index] for index in statement.premises]
+                premises = [anomaly.proof.edges[index] for index in statement.premises]
                 members = {names[step.source.op] for step in premises}
                 assert set(re.findall(r"T\d+", refuted_cycle)) == members
             parts = [citation for citation in statement.citations if citation.position is not None]
             assert len({self.look_up(citation).key for citation in parts}) <= 1
-        if len(anomaly.proof) == 1:
-            self.verify_anomalous_read(anomaly.proof[0])
+        if len(anomaly.proof.edges) == 1:
+            self.verify_anomalous_read(anomaly.proof.edges[0])
             return
-        cycle = [statement for statement in anomaly.proof if not statement.is_premise]
+        cycle = [statement for statement in anomaly.proof.edges if not statement.is_premise]
         for statement, following in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
             assert statement.kind
             assert statement.target.op == following.source.op
@@ -57,13 +58,13 @@ class CitationVerifier:
                 and following.kind == "rw"
             ):
                 assert statement.target.position < following.source.position
-        reasons = {index: statement.premises for index, statement in enumerate(anomaly.proof)}
+        reasons = {index: statement.premises for index, statement in enumerate(anomaly.proof.edges)}
         assert nx.is_directed_acyclic_graph(nx.DiGraph(reasons))
-        for statement in anomaly.proof:
+        for statement in anomaly.proof.edges:
             if not statement.is_supposed:
                 getattr(self, f"verify_{statement.kind}")(statement)
 
-    def look_up(self, citation: MicroOpCitation) -> CitedMicroOp:
+    def look_up(self, citation: Citation) -> CitedMicroOp:
         call = self.calls[citation.op]
         f, key, value = call.last_op.value[citation.position]
         assert f != "r" or call.is_ok
@@ -71,17 +72,17 @@ class CitationVerifier:
             return CitedMicroOp(f, key, value, [value[i] for i in citation.elements])
         return CitedMicroOp(f, key, value, [value])
 
-    def look_up_all(self, statement: ProofStatement) -> list[CitedMicroOp]:
+    def look_up_all(self, statement: ProofEdge) -> list[CitedMicroOp]:
         return [self.look_up(citation) for citation in statement.citations]
 
-    def assert_premises_lead(self, statement: ProofStatement, start: int, end: int) -> None:
-        premises = [self.anomaly.proof[index] for index in statement.premises]
+    def assert_premises_lead(self, statement: ProofEdge, start: int, end: int) -> None:
+        premises = [self.anomaly.proof.edges[index] for index in statement.premises]
         graph = nx.DiGraph([(premise.source.op, premise.target.op) for premise in premises])
         assert nx.has_path(graph, start, end)
 
-    def refutes_opposite_order(self, statement: ProofStatement) -> bool:
+    def refutes_opposite_order(self, statement: ProofEdge) -> bool:
         """Return whether the premises form a cycle that follows from supposing the opposite."""
-        proof = self.anomaly.proof
+        proof = self.anomaly.proof.edges
         premises = [proof[index] for index in statement.premises]
         graph = nx.DiGraph([(premise.source.op, premise.target.op) for premise in premises])
         for premise in premises:
@@ -91,25 +92,25 @@ class CitationVerifier:
             premises += [proof[index] for index in premise.premises]
         return False
 
-    def verify_rt(self, statement: ProofStatement) -> None:
+    def verify_rt(self, statement: ProofEdge) -> None:
         assert statement.source.position is statement.target.position is None
         earlier = self.calls[statement.source.op]
         assert earlier.is_ok
         assert earlier.end_time < self.calls[statement.target.op].invoke.time
 
-    def verify_process(self, statement: ProofStatement) -> None:
+    def verify_process(self, statement: ProofEdge) -> None:
         assert statement.source.position is statement.target.position is None
         earlier = self.calls[statement.source.op].invoke
         later = self.calls[statement.target.op].invoke
         assert earlier.process == later.process
         assert earlier.index < later.index
 
-    def verify_wr(self, statement: ProofStatement) -> None:
+    def verify_wr(self, statement: ProofEdge) -> None:
         write, read, *_ = self.look_up_all(statement)
         assert write.f != "r" == read.f
         assert read.marked[0] == write.value
 
-    def verify_rw(self, statement: ProofStatement) -> None:
+    def verify_rw(self, statement: ProofEdge) -> None:
         read, write, *evidence = self.look_up_all(statement)
         assert write.f != "r" == read.f
         if write.f == "append":
@@ -120,7 +121,7 @@ class CitationVerifier:
         else:
             assert read.value is None
 
-    def verify_ww(self, statement: ProofStatement) -> None:
+    def verify_ww(self, statement: ProofEdge) -> None:
         earlier, later, *evidence = self.look_up_all(statement)
         assert earlier.f == later.f != "r"
         if not evidence and self.refutes_opposite_order(statement):
@@ -142,22 +143,22 @@ class CitationVerifier:
                 # The order then follows only from the reader's own program order.
                 assert reader.op == statement.target.op
                 assert reader.position < statement.target.position
-                assert "with no" not in statement.text
+                assert "with no" not in statement.reason
         else:
             assert read.value == earlier.value
             assert reader.op == statement.target.op
             assert reader.position < statement.target.position
 
-    def verify_anomalous_read(self, statement: ProofStatement) -> None:
+    def verify_anomalous_read(self, statement: ProofEdge) -> None:
         kind = self.anomaly.kind
-        assert statement.target.op == self.anomaly.violating_op
+        assert statement.target.op == self.anomaly.proof.culprit
         if kind in ("G1a", "G1b", "partial-append", "future-read"):
             self.verify_wr(statement)
         if kind in ("internal", "unrepeatable", "future-read"):
             assert statement.source.op == statement.target.op
         self._verify_read_evidence(kind, statement)
 
-    def _verify_read_evidence(self, kind: str, statement: ProofStatement) -> None:
+    def _verify_read_evidence(self, kind: str, statement: ProofEdge) -> None:
         """Assert that the cited micro-operations show an anomaly of this kind."""
         other, read, *evidence = self.look_up_all(statement)
         source = statement.source

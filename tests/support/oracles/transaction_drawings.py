@@ -26,7 +26,7 @@ import networkx as nx
 
 from tests.support.oracles.session_guarantees import GUARANTEES
 from tests.support.oracles.transaction_orders import HIDDEN, DrawnTxn, MicroOp, has_valid_order
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.plots.shapes import Point
 from weaklink.harness.report.plots.transaction_layout import TransactionRow, lay_out_transactions
@@ -77,7 +77,7 @@ def read_drawing(anomaly: Anomaly, calls: Mapping[int, Call]) -> Drawing:
     """Return what the plot of an anomaly shows. The times are those of its timeline."""
     layout = lay_out_transactions(anomaly, calls)
     txns = {row.name.text: _read_row(row, calls[row.op]) for row in layout.rows}
-    sentences = [format_statement(anomaly, statement) for statement in anomaly.proof]
+    sentences = [format_statement(anomaly, statement) for statement in anomaly.proof.edges]
     steps = {}
     for arrow in layout.arrows:
         number, *condition, words = arrow.label.text.split(": ")

@@ -5,20 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from weaklink.checker.interface import DependencyEdge
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.harness.history.history import Call
 
 
-def verify_arrows(
-    workload: str, edges: Sequence[DependencyEdge], calls: Mapping[int, Call]
-) -> None:
+def verify_arrows(workload: str, edges: Sequence[ProofEdge], calls: Mapping[int, Call]) -> None:
     """Assert that the arrows are a cycle, that each is justified, and that all calls are needed."""
-    assert all(edge.target == after.source for edge, after in pairwise([*edges, edges[0]]))
-    assert {index for edge in edges for index in (edge.source, *edge.evidence)} == set(calls)
+    assert all(edge.target.op == after.source.op for edge, after in pairwise([*edges, edges[0]]))
+    assert {cited.op for edge in edges for cited in edge.citations} == set(calls)
     for edge in edges:
-        source = calls[edge.source]
-        target = calls[edge.target]
-        evidence = [calls[index] for index in edge.evidence]
+        source = calls[edge.source.op]
+        target = calls[edge.target.op]
+        evidence = [calls[cited.op] for cited in edge.evidence]
         if edge.kind == "wr":
             assert True in _list_sightings(workload, target, source, evidence)
         elif edge.kind == "rw":

@@ -203,5 +203,5 @@ def result_symbol(result: CheckResult) -> str:
     if not result.anomalies:  # The violation involves no request, as a duplicate event does.
         return "0"
     anomaly = result.anomalies[0]
-    size = len((anomaly.minimal_proof or anomaly).counterexample)
+    size = len((anomaly.minimal_proof or anomaly.proof).ops)
     return (digits + ascii_lowercase)[size] if size < 36 else "+"

@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 
-from weaklink.checker.interface import name_operations
 from weaklink.checker.linearizability.decide.monitors import append_only, sets, versioned
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.prove.messages import generic
@@ -18,6 +17,7 @@ from weaklink.checker.linearizability.prove.objects import counters_and_lists, q
 from weaklink.checker.models.base import READ_OPS, UNKNOWN
 from weaklink.checker.models.register import get_version, is_pair
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.proof import name_operations
 from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history.formatting import REMOVAL_OPS, format_value
 from weaklink.harness.history.values import value_key, values_equal

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
-from weaklink.checker.interface import DependencyEdge, name_operations
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.prove.cells import CellObservation, CellWrite
 from weaklink.checker.linearizability.prove.cycle import (
@@ -15,6 +14,7 @@ from weaklink.checker.linearizability.prove.cycle import (
     ProofCycle,
     SourceIndex,
 )
+from weaklink.checker.proof.proof import ProofEdge, name_operations
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import History
@@ -32,7 +32,7 @@ class ArrowWriter:
         self._letters = name_operations(history.op_index(op.op_id) for op in cycle.ops)
         self._cited_ids = {op_id for step in cycle.steps for op_id in self._list_cited_ids(step)}
 
-    def build_arrows(self) -> tuple[DependencyEdge, ...]:
+    def build_arrows(self) -> tuple[ProofEdge, ...]:
         """Return the arrows in sequence. A long chain of compare-and-sets becomes one arrow."""
         arrows = []
         for is_link, group in groupby(self._cycle.steps, key=lambda step: step.is_chain_link):
@@ -46,7 +46,7 @@ class ArrowWriter:
                 )
         return tuple(arrows)
 
-    def _build_arrow(self, steps: Sequence[InferredOrder], kind: str, label: str) -> DependencyEdge:
+    def _build_arrow(self, steps: Sequence[InferredOrder], kind: str, label: str) -> ProofEdge:
         evidence = set()
         for step in steps:
             evidence |= self._list_cited_ids(step)
@@ -55,7 +55,7 @@ class ArrowWriter:
         target = steps[-1].later.op_id
         to_index = self._history.op_index
         indices = tuple(sorted(map(to_index, evidence - {source, target})))
-        return DependencyEdge(to_index(source), to_index(target), kind, label, indices)
+        return ProofEdge.between(to_index(source), to_index(target), kind, label, indices)
 
     def _list_cited_ids(self, step: InferredOrder) -> set[int]:
         """Return the operations of a derivation, and those shown that it rules out as sources."""

@@ -6,7 +6,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.interface import name_operations
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.prove.cells import ElementCells, RegisterCells
 from weaklink.checker.linearizability.prove.counterexample import (
@@ -17,6 +16,7 @@ from weaklink.checker.linearizability.prove.cycle import SourceIndex
 from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.proof import name_operations
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key

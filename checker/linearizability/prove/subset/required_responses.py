@@ -20,7 +20,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
-from weaklink.checker.interface import Anomaly, CheckBudget
+from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.search.state_table import StateTable
 from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.encode import encode_as_indeterminate
@@ -47,6 +47,8 @@ from weaklink.checker.linearizability.prove.subset.bounded_check import BoundedC
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, OpClass, as_model, is_bundled
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import make_vertices
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
@@ -341,25 +343,25 @@ def add_required_responses(
     If there are too many to list, a note that names their types is added instead. None stands for
     too many even to summarize.
     """
+    proof = anomaly.proof
+    assert proof.culprit is not None
     if required_ids is None or len(required_ids) > MAX_RECHECK_WORK:
-        return replace(anomaly, optional_ops=(), notes=(OMITTED_RESPONSES_NOTE.format(""),))
+        vertices = make_vertices(proof.ops, proof.culprit)
+        notes = (OMITTED_RESPONSES_NOTE.format(""),)
+        return replace(anomaly, proof=replace(proof, vertices=vertices, notes=notes))
     op_ids = sorted({*required_ids, *_find_non_echo_increment(history, model, required_ids)})
     op_by_index = {history.op_index(op_id): history.ops[op_id] for op_id in op_ids}
-    shown = set(anomaly.counterexample)
-    missing = [index for index in op_by_index if index not in shown]
-    anomaly = replace(
-        anomaly, optional_ops=tuple(i for i in anomaly.optional_ops if i not in op_by_index)
-    )
-    if missing and len(anomaly.counterexample) + len(missing) > MAX_LISTED_OPS:
+    missing = [index for index in op_by_index if index not in proof.ops]
+    optional = set(proof.optional_ops).difference(op_by_index)
+    if missing and len(proof.ops) + len(missing) > MAX_LISTED_OPS:
         op_names = ", ".join(sorted({op_by_index[index].f for index in missing}))
-        return replace(anomaly, notes=(OMITTED_RESPONSES_NOTE.format(f" ({op_names})"),))
+        vertices = make_vertices(proof.ops, proof.culprit, optional)
+        notes = (OMITTED_RESPONSES_NOTE.format(f" ({op_names})"),)
+        return replace(anomaly, proof=replace(proof, vertices=vertices, notes=notes))
     times = [*anomaly.window, *(op_by_index[index].time for index in missing)]
-    return replace(
-        anomaly,
-        counterexample=(*anomaly.counterexample, *missing),
-        window=(min(times), max(times)),
-        verified=anomaly.verified is not False,
-    )
+    vertices = make_vertices((*proof.ops, *missing), proof.culprit, optional)
+    proof = replace(proof, vertices=vertices, verified=proof.verified is not False)
+    return replace(anomaly, proof=proof, window=(min(times), max(times)))
 
 
 def _find_non_echo_increment(

@@ -34,7 +34,7 @@ def test_time_staleness_is_measured_from_the_overwrite() -> None:
     assert result.summary == (
         "a read returned 2 after 3 had been written, more than 18 ms earlier (stale read)"
     )
-    labels = [e.label for e in result.anomalies[0].edges if e.kind == "rt"]
+    labels = [e.reason for e in result.anomalies[0].proof.cycle if e.kind == "rt"]
     assert labels == ["B finished 19 ms before C began. Reads may be only 18 ms behind."]
 
 
@@ -112,7 +112,7 @@ def test_non_monotonic_reads_at_a_node_are_reported() -> None:
         "through n1 had returned [1, 2]: the node went back to an older version"
     )
     assert result.summary == "a node went back to an older version"
-    assert result.anomalies[0].violation_label == "went back"
+    assert result.anomalies[0].proof.label == "went back"
     assert check_staleness(*appended, *reads).verdict == Verdict.VALID
 
 

@@ -72,9 +72,9 @@ def test_stale_read_among_hundreds_is_explained_by_three_operations() -> None:
         .check(generated.to_history(), UnlimitedBudget())
         .anomalies
     )
-    assert anomaly.verified
+    assert anomaly.proof.verified
     # The read, the write of its value, and the next write.
-    assert len(anomaly.counterexample) == 3
+    assert len(anomaly.proof.ops) == 3
 
 
 def test_busy_window_has_concurrent_writes() -> None:

@@ -47,7 +47,7 @@ def test_long_mutated_histories_get_verdict_and_explanation(name: str, seeds: Se
         result = check(history, reference_objects.make_model(name))
         verdicts.add(result.verdict)
         assert result.verdict != Verdict.INVALID or (
-            result.message and result.anomalies[0].counterexample
+            result.message and result.anomalies[0].proof.ops
         )
     assert verdicts == {Verdict.VALID, Verdict.INVALID}
 

@@ -222,7 +222,7 @@ def test_one_wrong_read_has_a_small_counterexample(seed: int) -> None:
             wrong = (state[0] + 1, state[1] - 1, *state[2:])
             rows.append(ok_op(*span, "read", list(wrong if i == 150 else state)))
     (anomaly,) = check(build_history(*rows), FourAccountBankModel).anomalies
-    assert anomaly.verified and len(anomaly.counterexample) <= 12
+    assert anomaly.proof.verified and len(anomaly.proof.ops) <= 12
 
 
 def test_every_model_is_in_the_document_and_the_help() -> None:

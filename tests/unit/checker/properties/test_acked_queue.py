@@ -81,8 +81,8 @@ def test_missing_value_is_unknown_without_a_redelivery_time() -> None:
 
 def test_proof_of_a_loss_shows_the_last_delivery() -> None:
     (anomaly,) = check(PUT, GET, receive(4, 1), *QUIET).anomalies
-    assert anomaly.counterexample == (0, 4, 8)
-    assert [(edge.source, edge.target) for edge in anomaly.edges] == [(0, 8), (8, 0)]
+    assert anomaly.proof.ops == (0, 4, 8)
+    assert [(edge.source.op, edge.target.op) for edge in anomaly.proof.cycle] == [(0, 8), (8, 0)]
 
 
 def can_execute(

@@ -16,8 +16,9 @@ from tests.unit.checker.properties.test_jepsen_differential import (
     random_subset_reader,
 )
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.interface import Anomaly, name_operations
 from weaklink.checker.lookup import build_workload_checker
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import name_operations
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
@@ -80,7 +81,7 @@ def find_anomaly(workload: str, seed: int) -> tuple[Anomaly | None, dict[int, An
     history = GENERATORS[workload](Random(seed))
     for anomaly in build_workload_checker(workload).check(history, UnlimitedBudget()).anomalies:
         calls = {call.invoke.index: call for call in history.calls}
-        return anomaly, {index: calls[index] for index in anomaly.counterexample}
+        return anomaly, {index: calls[index] for index in anomaly.proof.ops}
     return None, {}
 
 
@@ -92,13 +93,13 @@ def test_arrows_are_one_cycle_that_follows_from_the_drawn_operations(
     cycle_count = 0
     for seed in seeds(700):
         anomaly, calls = find_anomaly(workload, seed)
-        if anomaly is None or not anomaly.edges:
+        if anomaly is None or not anomaly.proof.edges:
             continue
-        verify_arrows(workload, anomaly.edges, calls)
+        verify_arrows(workload, anomaly.proof.edges, calls)
         names = name_operations(calls)
-        for edge in anomaly.edges:
-            letters = {names[index] for index in (edge.source, edge.target, *edge.evidence)}
-            assert set(re.findall(r"\b[A-Z]\b", edge.label)) == letters
+        for edge in anomaly.proof.edges:
+            letters = {names[cited.op] for cited in edge.citations}
+            assert set(re.findall(r"\b[A-Z]\b", edge.reason)) == letters
         cycle_count += 1
     assert cycle_count >= 200
 
@@ -106,10 +107,10 @@ def test_arrows_are_one_cycle_that_follows_from_the_drawn_operations(
 @pytest.mark.parametrize("workload", GENERATORS)
 def test_oracle_rejects_a_missing_reversed_or_superfluous_part(workload: str) -> None:
     results = (find_anomaly(workload, seed) for seed in range(50))
-    anomaly, calls = next(result for result in results if result[0] and result[0].edges)
-    edges = anomaly.edges
+    anomaly, calls = next(result for result in results if result[0] and result[0].proof.edges)
+    edges = anomaly.proof.edges
     verify_arrows(workload, edges, calls)
-    variants = [(edges[1:], calls), (edges, calls | {99: calls[edges[0].source]})]
+    variants = [(edges[1:], calls), (edges, calls | {99: calls[edges[0].source.op]})]
     if workload != "adya":  # Its cycle is symmetric.
         reversed_edges = [type(edge)(edge.target, edge.source, edge.kind) for edge in edges[::-1]]
         variants.append((reversed_edges, calls))

@@ -91,7 +91,7 @@ def test_malformed_response_is_reported_with_line_number() -> None:
     result = check_ops(WellFormedResponseChecker(), ok_op("echo", "a"), malformed)
     assert result.verdict == "invalid"
     assert result.message == "line 4: node n1 answered 'add' with {}"
-    assert [anomaly.violating_op for anomaly in result.anomalies] == [2]  # Needed for the plot.
+    assert [anomaly.proof.culprit for anomaly in result.anomalies] == [2]  # Needed for the plot.
 
 
 def test_ok_fraction_below_threshold_is_invalid() -> None:

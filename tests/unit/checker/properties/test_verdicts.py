@@ -352,4 +352,4 @@ def test_bank_reports_partially_observed_transfer(tmp_path: Path) -> None:
         result.message is not None
         and "may have seen only one side of a transfer: process 0's" in result.message
     )
-    assert result.anomalies[0].counterexample == (0, 1)
+    assert result.anomalies[0].proof.ops == (0, 1)

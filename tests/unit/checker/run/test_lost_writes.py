@@ -96,7 +96,7 @@ def test_unexpected_element_is_shown_with_its_failed_add() -> None:
     result = check_lost_writes(("add", "ok", 1), ("add", "fail", 7), ("elements", "ok", [1, 7]))
     assert result.message and result.message.endswith("the add of 7 was reported as failed")
     (anomaly,) = result.anomalies
-    assert (anomaly.counterexample, anomaly.edges) == ((2, 4), ())
+    assert (anomaly.proof.ops, anomaly.proof.cycle) == ((2, 4), ())
 
 
 def test_set_to_which_nothing_was_added_is_unknown() -> None:
@@ -118,7 +118,7 @@ def test_duplicate_element_is_invalid_unless_allowed() -> None:
     result = check_lost_writes(*lines)
     assert result.verdict == Verdict.INVALID and result.data["duplicated"] == 1
     assert result.message == "1 element is present more than once: 1"
-    assert result.anomalies[0].violation_label == "1 is there twice"
+    assert result.anomalies[0].proof.label == "1 is there twice"
     assert check_lost_writes(*lines, duplicates=True).verdict == Verdict.VALID
 
 

@@ -217,8 +217,8 @@ def test_cycle_is_reported_with_one_sentence_and_its_edges() -> None:
         "as [], without T1's 1 (T1 is process 0 at 0 ns, T2 is process 1 at 0 ns)"
     )
     (anomaly,) = result.anomalies
-    assert anomaly.counterexample == (0, 1)
-    assert [(e.source, e.target, e.kind, e.label) for e in anomaly.edges] == [
+    assert anomaly.proof.ops == (0, 1)
+    assert [(e.source.op, e.target.op, e.kind, e.reason) for e in anomaly.proof.cycle] == [
         (0, 1, "wr", 'T2 read "y" as [1], with T1\'s 1'),
         (1, 0, "rw", 'T2 read "x" as [], without T1\'s 1'),
     ]
@@ -266,7 +266,7 @@ def test_long_cycle_is_truncated_in_message_but_complete_in_proof() -> None:
         result.message or ""
     )
     (anomaly,) = result.anomalies
-    assert len(anomaly.counterexample) == len(anomaly.edges) == len(anomaly.proof) == count
+    assert len(anomaly.proof.ops) == len(anomaly.proof.cycle) == len(anomaly.proof.edges) == count
 
 
 def test_a_correct_history_is_strict_serializable() -> None:
@@ -356,8 +356,8 @@ def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
     history = txn_history(list_txn(0, 0, 9, "rx ay1 az1"), list_txn(1, 0, 9, "ry ax1 az2"))
     result = check_history(history, level="snapshot isolation")
     assert result.verdict == Verdict.INVALID
-    proof = result.anomalies[0].proof
-    assert {proof[index].text for index in proof[0].premises} == {
+    proof = result.anomalies[0].proof.edges
+    assert {proof[index].reason for index in proof[0].premises} == {
         'suppose that T2 wrote "z" before T1 did',
         'T1 read "x" as [], without T2\'s 1',
     }
@@ -410,7 +410,7 @@ def test_an_empty_history_is_strict_serializable() -> None:
 def test_lost_update_marks_transaction_that_missed_the_write() -> None:
     history = CASES["lost update that a later read shows"][2]
     anomaly = check_history(history).anomalies[0]
-    assert history.ops[anomaly.violating_op].process == 1
+    assert history.ops[anomaly.proof.culprit].process == 1
     assert anomaly.headline.endswith(" (lost update)")
 
 
@@ -459,6 +459,6 @@ def test_dirty_read_does_not_hide_a_dirty_write(outcome: str) -> None:
     )
     result = check_history(history, level="read-uncommitted")
     assert result.data["names"] == {"G0": 1}
-    proof = result.anomalies[0].proof
+    proof = result.anomalies[0].proof.edges
     assert [(step.source.position, step.target.position) for step in proof] == [(0, 0), (1, 1)]
     assert check_history(history).data["strongest"] == "none"

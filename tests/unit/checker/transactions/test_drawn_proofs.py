@@ -20,12 +20,11 @@ from tests.support.oracles.transaction_orders import DrawnTxn, MicroOp, has_vali
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_known_anomalies import parse_sessions
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.transactions import cycle_reduction, proof_statements
 from weaklink.checker.transactions.isolation_levels import LEVELS, REPEATABLE_READ
 from weaklink.harness.history.history import History
 from weaklink.harness.report.broken_rules import get_broken_rule
-from weaklink.harness.report.proof_steps import get_cycle
 from weaklink.harness.report.swimlanes import index_calls
 
 # The order of the two writes of x is inferred from T1's read.
@@ -42,16 +41,21 @@ def draw(history: History) -> Drawing:
 
 def verify_anomaly(anomaly: Anomaly, history: History) -> None:
     verify_drawing(read_drawing(anomaly, index_calls(history)))
-    assert get_cycle(anomaly) == anomaly.edges
+    steps = tuple(edge for edge in anomaly.proof.edges if not edge.is_premise)
+    assert len(steps) == 1 or anomaly.proof.cycle == steps
     assert get_broken_rule(anomaly)
-    if anomaly.edges:
-        cited = {op for edge in anomaly.edges for op in (edge.source, *edge.evidence)}
-        assert cited == set(anomaly.counterexample)
+    if anomaly.proof.cycle:
+        cited = {
+            op
+            for edge in anomaly.proof.cycle
+            for op in (edge.source.op, *anomaly.proof.list_evidence(edge))
+        }
+        assert cited == set(anomaly.proof.ops)
 
 
 def verify_minimality(anomalies: Sequence[Anomaly], history: History) -> None:
     """Assert that a smaller cycle within a graph is of another kind, which is reported too."""
-    if not all(anomaly.edges for anomaly in anomalies):
+    if not all(anomaly.proof.cycle for anomaly in anomalies):
         return  # A read that is wrong by itself also yields cycles, which are redundant.
     kinds = {anomaly.kind for anomaly in anomalies}
     for anomaly in anomalies:
@@ -154,7 +158,7 @@ def test_one_reader_shows_several_orders_if_it_can() -> None:
         list_txn(2, 10, 11, "rx12"),
         list_txn(3, 12, 13, "rx12 ry21"),
     )
-    assert len(check_history(history).anomalies[0].counterexample) == 3
+    assert len(check_history(history).anomalies[0].proof.ops) == 3
 
 
 def test_lost_update_needs_no_reader_if_both_writers_read_the_key() -> None:
@@ -162,9 +166,12 @@ def test_lost_update_needs_no_reader_if_both_writers_read_the_key() -> None:
         list_txn(0, 0, 9, "rx ax1"), list_txn(1, 0, 9, "rx ax2"), list_txn(2, 10, 11, "rx12")
     )
     anomaly = check_history(history).anomalies[0]
-    assert (anomaly.kind, [edge.kind for edge in anomaly.edges]) == ("lost-update", ["rw", "rw"])
-    assert len(anomaly.counterexample) == 2
-    assert anomaly.notes[0].startswith('Both T1 and T2 wrote "x"')
+    assert (anomaly.kind, [edge.kind for edge in anomaly.proof.cycle]) == (
+        "lost-update",
+        ["rw", "rw"],
+    )
+    assert len(anomaly.proof.ops) == 2
+    assert anomaly.proof.notes[0].startswith('Both T1 and T2 wrote "x"')
 
 
 def test_oracle_finds_a_smaller_cycle(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,8 +197,8 @@ def test_lost_write_marks_the_transaction_whose_append_is_missing() -> None:
     )
     anomaly = check_history(history).anomalies[0]
     assert anomaly.finding.identity["pattern"] == "lost-write"
-    assert dict(anomaly.op_names)[anomaly.violating_op] == "T1"
-    assert "the list that T3 read had to contain T1's 1" in anomaly.notes[0]
+    assert anomaly.proof.names[anomaly.proof.culprit] == "T1"
+    assert "the list that T3 read had to contain T1's 1" in anomaly.proof.notes[0]
 
 
 def test_value_from_another_key_is_drawn_with_its_write() -> None:
@@ -201,7 +208,7 @@ def test_value_from_another_key_is_drawn_with_its_write() -> None:
     ):
         (anomaly,) = check_history(history).anomalies
         assert 'never written to that key: T2 wrote it to "y"' in anomaly.description
-        assert (len(anomaly.counterexample), anomaly.edges) == (2, ())
+        assert (len(anomaly.proof.ops), anomaly.proof.cycle) == (2, ())
         verify_anomaly(anomaly, history)
 
 
@@ -221,7 +228,7 @@ def test_title_ends_with_the_term_for_the_cycle(
     history = session_guarantees.to_history(session_guarantees.parse_sessions(*sessions))
     anomaly = check_history(history, level=level).anomalies[0]
     assert anomaly.headline.endswith(f" ({term})")
-    assert history.ops[anomaly.violating_op].f == "read"
+    assert history.ops[anomaly.proof.culprit].f == "read"
 
 
 def test_proof_with_too_many_steps_has_its_transactions_but_no_arrows(
@@ -230,6 +237,6 @@ def test_proof_with_too_many_steps_has_its_transactions_but_no_arrows(
     complete = check_history(OLDER_VERSION).anomalies[0]
     monkeypatch.setattr(proof_statements, "MAX_PREMISES", 0)
     limited = check_history(OLDER_VERSION).anomalies[0]
-    assert set(limited.counterexample) == set(complete.counterexample)
-    assert limited.edges == limited.proof == ()
+    assert set(limited.proof.ops) == set(complete.proof.ops)
+    assert limited.proof.edges == ()
     assert "too many steps to show" in limited.description

@@ -8,13 +8,14 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders.anomalies import with_proof
 from tests.support.fakes import transactional_database
 from tests.support.oracles import isolation_levels
 from tests.support.oracles.proof_citations import CitationVerifier
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.transactions.checker import ALLOWABLE_ANOMALIES
 from weaklink.harness.history.history import History
 
@@ -47,7 +48,7 @@ def test_citations_of_generated_histories_agree_with_the_oracle(seeds: Seeds) ->
     for seed in seeds([*range(30), 673, 101385914, 715875833]):
         for history, anomaly in generate_anomalies(seed):
             CitationVerifier(history, anomaly).verify()
-            kinds.update(statement.kind for statement in anomaly.proof)
+            kinds.update(statement.kind for statement in anomaly.proof.edges)
     assert kinds >= {"wr", "ww", "rw", "rt", "process", "conflict"}
 
 
@@ -62,7 +63,7 @@ def test_citations_of_each_anomaly_agree_with_the_oracle(case: str) -> None:
 
 def test_proof_of_a_duplicate_cites_the_append() -> None:
     history = CASES["duplicate"][2]
-    (statement,) = check_history(history).anomalies[0].proof
+    (statement,) = check_history(history).anomalies[0].proof.edges
     assert statement.source.op == history.calls[0].invoke.index
 
 
@@ -70,7 +71,7 @@ def test_proof_of_a_duplicate_cites_the_append() -> None:
 def test_oracle_rejects_an_edge_from_another_micro_op(case: str) -> None:
     history = CASES[case][2]
     anomaly = check_history(history).anomalies[0]
-    first, *rest = anomaly.proof
+    first, *rest = anomaly.proof.edges
     moved = replace(first, source=replace(first.source, position=1 - first.source.position))
     with pytest.raises(AssertionError):
-        CitationVerifier(history, replace(anomaly, proof=(moved, *rest))).verify()
+        CitationVerifier(history, with_proof(anomaly, edges=(moved, *rest))).verify()

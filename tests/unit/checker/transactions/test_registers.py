@@ -111,8 +111,8 @@ def test_cycle_is_reported_with_message_and_edges() -> None:
         "(T1 is process 0 at 1 ms, T2 is process 1 at 2 ms)"
     )
     (anomaly,) = result.anomalies
-    assert anomaly.counterexample == (0, 1)
-    assert {(edge.source, edge.target, edge.kind) for edge in anomaly.edges} == {
+    assert anomaly.proof.ops == (0, 1)
+    assert {(edge.source.op, edge.target.op, edge.kind) for edge in anomaly.proof.cycle} == {
         (0, 1, "rw"),
         (1, 0, "rw"),
     }

@@ -188,7 +188,7 @@ def test_seeded_bug_is_reported_with_expected_anomaly(bug: str) -> None:
             assert result.verdict == Verdict.INVALID and rule in result.data["violations"]
             assert (result.message or "").partition(": ")[0] in result.data["names"]
             for anomaly in result.anomalies:
-                assert anomaly.description.startswith(f"{anomaly.violation_label}: ")
+                assert anomaly.description.startswith(f"{anomaly.proof.label}: ")
         if not remaining:
             return
     raise AssertionError(f"anomalies not reported in 25 runs: {remaining}")
@@ -589,4 +589,4 @@ def test_reused_sequence_number_is_shown_with_its_first_creation_not_its_deletio
         ops.append(Op(2 * i, 2 * i, 0, "invoke", f, value))
         ops.append(Op(2 * i + 1, 2 * i + 1, 0, "ok", f, result, position=1 << 32 | i + 1))
     (anomaly,) = check_history(History(ops)).anomalies
-    assert sorted(anomaly.counterexample) == [2, 6]
+    assert sorted(anomaly.proof.ops) == [2, 6]

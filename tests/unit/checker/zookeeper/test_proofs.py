@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders.anomalies import with_proof
 from tests.support.builders.histories import build_history, history_from_rows, keyed_op, ok_op
 from tests.support.fakes.zookeeper_ensemble import FakeZkEnsemble
 from tests.support.oracles import zookeeper_order
@@ -23,7 +24,9 @@ from tests.support.oracles.zookeeper_proofs import ValueOrderRules, ZooKeeperRul
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.violation import MAX_PLOTTED_VIOLATIONS
-from weaklink.checker.interface import Anomaly, CheckResult
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import ProofVertex, name_operations
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
@@ -71,8 +74,8 @@ def confirm_proofs(history: History) -> list[tuple[str, AnomalyDrawing]]:
         drawing = draw(anomaly, history)
         assert not find_flaws(drawing, ZooKeeperRules()), drawing
         assert not find_false_notes(drawing, history), drawing
-        assert {edge.kind for edge in anomaly.edges} <= set(EDGE_KINDS)
-        assert anomaly.edges or anomaly.notes
+        assert {edge.kind for edge in anomaly.proof.cycle} <= set(EDGE_KINDS)
+        assert anomaly.proof.cycle or anomaly.proof.notes
         assert anomaly.finding and anomaly.headline.endswith(")")
         proofs.append((anomaly.finding.code, drawing))
     return proofs
@@ -299,8 +302,11 @@ def test_wrong_value_is_traced_to_its_write(key: str, origin: str) -> None:
 
 
 def build_value_rules(anomaly: Anomaly, history: History, is_illegal: bool) -> ValueOrderRules:
-    everything = tuple(call.invoke.index for call in history.calls)
-    all_ops = draw(replace(anomaly, counterexample=everything), history).ops
+    everything = tuple(
+        ProofVertex(index, name, position=anomaly.proof.positions.get(index, ""))
+        for index, name in name_operations(call.invoke.index for call in history.calls).items()
+    )
+    all_ops = draw(with_proof(anomaly, vertices=everything, edges=()), history).ops
     return ValueOrderRules(is_illegal, all_ops)
 
 
@@ -312,7 +318,7 @@ def confirm_searched_proof(seed: int, *, tree: bool) -> Anomaly | None:
         return None
     (anomaly,) = result.anomalies
     model = zookeeper_order.TreeOracleModel if tree else zookeeper_order.RegisterOracleModel
-    drawn = [call for call in calls if call.history_index in anomaly.counterexample]
+    drawn = [call for call in calls if call.history_index in anomaly.proof.ops]
     is_illegal = not zookeeper_order.has_legal_order(drawn, model, real_time=True)
     drawing = draw(anomaly, history)
     assert not find_flaws(drawing, build_value_rules(anomaly, history, is_illegal)), drawing
@@ -325,7 +331,7 @@ def test_searched_counterexample_has_no_order_by_itself(
     tree: bool, count: int, seeds: Seeds
 ) -> None:
     anomalies = [confirm_searched_proof(seed, tree=tree) for seed in seeds(count)]
-    has_cycle = Counter(bool(anomaly.edges) for anomaly in anomalies if anomaly)
+    has_cycle = Counter(bool(anomaly.proof.cycle) for anomaly in anomalies if anomaly)
     assert has_cycle.total() >= count / 10
     assert has_cycle[True]
 

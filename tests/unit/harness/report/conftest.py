@@ -12,7 +12,7 @@ from tests.support.builders.anomalies import (
     six_op_cycle_example,
     stale_read_example,
 )
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import History
 
 

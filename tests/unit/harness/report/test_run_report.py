@@ -21,7 +21,9 @@ from tests.support.builders.anomalies import (
 )
 from weaklink import AvailabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.interface import Anomaly, CheckResult, Verdict
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import Proof, make_vertices
 from weaklink.harness import report
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.describe.plan_info import describe_system
@@ -234,8 +236,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
 def test_degenerate_histories_render_without_warnings(tmp_path: Path, ops: list[Op]) -> None:
     anomaly = Anomaly(
         "it <is> odd",
-        violating_op=0,
-        counterexample=(0,),
+        Proof(make_vertices((0,), culprit=0)),
         window=(0, 0),
         key="../..",
     )

@@ -94,4 +94,4 @@ def test_value_describes_the_fault(line: str, value: str, detail: str, tmp_path:
     path.write_text("".join(line.format(*row) for row in rows))
     result = LinearizabilityChecker(MODELS["register"]()).check(load(path), UnlimitedBudget())
     # The history has no times, so there must be no duration.
-    assert result.anomalies[0].description.endswith(f"; after the start of nemesis {detail}")
+    assert result.anomalies[0].message.endswith(f"; after the start of nemesis {detail}")

@@ -86,7 +86,7 @@ def test_acknowledged_orders_are_required_and_indeterminate_optional() -> None:
     result = check_property(EVENTUALLY_PROPERTY, *orders, query_result(20, [[2]]))
     assert result.verdict == "invalid" and "1 of 1 missing: 1, still after 30 s" in result.message
     (anomaly,) = result.anomalies
-    assert anomaly.violation_label == "missing" and anomaly.counterexample == (0,)
+    assert anomaly.proof.label == "missing" and anomaly.proof.ops == (0,)
 
 
 def test_plot_of_lost_order_extends_to_the_next_fault() -> None:
@@ -103,7 +103,7 @@ def test_plot_of_lost_order_extends_to_the_next_fault() -> None:
     ]
     lines = [*order_ops(0, 1, 1, ok), *kills, query_result(20, [])]
     (anomaly,) = check_property(EVENTUALLY_PROPERTY, *lines).anomalies
-    assert anomaly.description.endswith(" was acknowledged at 2 s, 3 s before kill worker1")
+    assert anomaly.message.endswith(" was acknowledged at 2 s, 3 s before kill worker1")
     start, end = compute_time_window(anomaly, {0: build_history(*lines).calls[0]})
     assert start < 1 * SECOND and 5 * SECOND < end < 9 * SECOND
 
@@ -146,9 +146,7 @@ def test_headline_counts_in_the_users_own_nouns() -> None:
 def test_all_missing_orders_are_marked() -> None:
     orders = [*order_ops(0, 1, 1, ok), *order_ops(1, 2, 2, ok), *order_ops(2, 3, 3, ok)]
     (anomaly,) = check_property(EVENTUALLY_PROPERTY, *orders, query_result(9, [2])).anomalies
-    assert len(anomaly.similar_ops) == 1 and {anomaly.violating_op, *anomaly.similar_ops} == set(
-        anomaly.counterexample
-    )
+    assert len(anomaly.proof.blamed) == 2 and set(anomaly.proof.blamed) == set(anomaly.proof.ops)
 
 
 def test_property_without_an_acknowledged_operation_is_unknown() -> None:

@@ -75,18 +75,18 @@ def test_violation_without_a_cycle_has_an_argument(
 ) -> None:
     checker = LinearizabilityChecker(resolve_model(model))
     (anomaly,) = checker.check(build_history(*ops), default_budget()).anomalies
-    assert not anomaly.edges
-    assert expected in anomaly.notes[0]
-    assert PROOF_ONLY_NOTE not in anomaly.notes
+    assert not anomaly.proof.cycle
+    assert expected in anomaly.proof.notes[0]
+    assert PROOF_ONLY_NOTE not in anomaly.proof.notes
 
 
 def test_graph_of_divergent_reads_shows_both_although_one_also_missed_an_append() -> None:
     history = build_history(*APPENDS, ok_op(4, 5, 1, "read", [1, 2]), ok_op(6, 7, 1, "read", [2]))
     checker = LinearizabilityChecker(resolve_model("append-list"))
     (anomaly,) = checker.check(history, default_budget()).anomalies
-    assert anomaly.counterexample == (4, 6)
+    assert anomaly.proof.ops == (4, 6)
     assert anomaly.headline == "two reads contradict each other"
-    assert "element number 1 is 1 in A, and 2 in B" in anomaly.notes[0]
+    assert "element number 1 is 1 in A, and 2 in B" in anomaly.proof.notes[0]
 
 
 def test_long_read_is_labeled_with_the_element_that_it_lacks() -> None:
@@ -107,7 +107,7 @@ def test_argument_for_a_false_empty_result_covers_each_period() -> None:
     )
     checker = LinearizabilityChecker(resolve_model("fifo-queue"))
     (anomaly,) = checker.check(history, default_budget()).anomalies
-    first, second, conclusion = anomaly.notes[:3]
+    first, second, conclusion = anomaly.proof.notes[:3]
     assert first.startswith("From when B began until D began: A had already put in 1,")
     assert second.startswith("From when D began until B finished: A and C had already put in")
     assert second.endswith("at most 1 of these 2 elements.")
@@ -119,5 +119,5 @@ def test_lag_of_a_read_follows_from_the_drawn_versions() -> None:
     history = build_history(*increments, ok_op(20, 21, 99, "read", 1))
     (anomaly,) = BoundedStalenessChecker(versions=2).check(history, default_budget()).anomalies
     assert anomaly.headline.startswith("a read was 4 versions behind")
-    assert [label for _, label in anomaly.position_labels] == ["version 5", "version 1"]
-    assert "had to return version 3 or a later one. It returned version 1" in anomaly.notes[0]
+    assert list(anomaly.proof.positions.values()) == ["version 5", "version 1"]
+    assert "had to return version 3 or a later one. It returned version 1" in anomaly.proof.notes[0]

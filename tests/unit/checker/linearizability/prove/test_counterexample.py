@@ -11,8 +11,9 @@ from tests.support.generators import unique_collections
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
-from weaklink.checker.interface import Anomaly, Verdict
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.prove.messages.stories import CYCLE_NOTE
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
@@ -55,7 +56,7 @@ def to_history(records: list[unique_collections.TimedOp]) -> History:
 
 def counterexample_history(history: History, anomaly: Anomaly) -> History:
     """Return the history restricted to the counterexample."""
-    kept = {*anomaly.counterexample, anomaly.violating_op}
+    kept = {*anomaly.proof.ops, anomaly.proof.culprit}
     ops = history.ops
     partner = history.partner
     return History([op for i, op in enumerate(ops) if i in kept or partner[i] in kept])
@@ -69,8 +70,8 @@ def test_every_counterexample_is_verified(name: str, seeds: Seeds) -> None:
         name, (random_history(name, seed) for seed in seeds(60))
     ):
         invalid_count += 1
-        assert anomaly.verified is True, (anomaly, history.ops)
-        assert anomaly.kind and anomaly.violating_op in anomaly.counterexample
+        assert anomaly.proof.verified is True, (anomaly, history.ops)
+        assert anomaly.kind and anomaly.proof.culprit in anomaly.proof.ops
     assert invalid_count > seeds.case_count / 5
 
 
@@ -81,11 +82,11 @@ def test_register_counterexample_has_at_most_six_ops(name: str, seeds: Seeds) ->
     for history, anomaly in find_anomalies(
         name, (random_history(name, seed) for seed in seeds(100))
     ):
-        if anomaly.start_states:
+        if anomaly.proof.start_states:
             continue  # It starts mid-history, which the oracle does not support.
         checked += 1
         model = MODELS[name]()
-        assert len(anomaly.counterexample) <= 6, (anomaly, history.ops)
+        assert len(anomaly.proof.ops) <= 6, (anomaly, history.ops)
         assert not linearizability.is_linearizable(
             model, counterexample_history(history, anomaly)
         ), (
@@ -105,15 +106,15 @@ def test_collection_counterexamples_are_not_linearizable(name: str, seeds: Seeds
         invalid_count += 1
         kinds.add(anomaly.kind)
         # Any number of takes may be cited: without its response, each could have taken the element.
-        takes = {at for at in anomaly.counterexample if history.ops[at].value is None}
-        shown = set(anomaly.counterexample) - takes | {
-            at for e in anomaly.edges for at in (e.source, e.target)
+        takes = {at for at in anomaly.proof.ops if history.ops[at].value is None}
+        shown = set(anomaly.proof.ops) - takes | {
+            at for e in anomaly.proof.cycle for at in (e.source.op, e.target.op)
         }
-        assert anomaly.verified is True and len(shown) <= 8, (anomaly, history.ops)
+        assert anomaly.proof.verified is True and len(shown) <= 8, (anomaly, history.ops)
         needs_others = any(
-            note == CYCLE_NOTE or "may also depend" in note for note in anomaly.notes
+            note == CYCLE_NOTE or "may also depend" in note for note in anomaly.proof.notes
         )
-        if not anomaly.start_states and not needs_others:
+        if not anomaly.proof.start_states and not needs_others:
             model = MODELS[name]()
             assert not linearizability.is_linearizable(
                 model, counterexample_history(history, anomaly)

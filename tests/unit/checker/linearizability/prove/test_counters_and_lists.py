@@ -38,7 +38,7 @@ def test_non_monotonic_reads_are_explained_with_a_cycle() -> None:
     assert result.message == (
         "read by process 2 returned [] at 4 ms, 2 ms after a read by process 1 had returned [7]"
     )
-    assert len(nx.find_cycle(result.anomalies[0].graph)) == 3
+    assert len(nx.find_cycle(result.anomalies[0].proof.graph)) == 3
 
 
 def test_diverging_lists_are_explained() -> None:
@@ -162,13 +162,13 @@ def test_every_explanation_has_a_cycle_consistent_with_real_time(name: str, seed
             continue
         checked += 1
         anomaly = result.anomalies[0]
-        assert anomaly.violating_op in anomaly.counterexample
-        if anomaly.edges:
-            assert nx.find_cycle(anomaly.graph)
-        for edge in anomaly.edges:
+        assert anomaly.proof.culprit in anomaly.proof.ops
+        if anomaly.proof.cycle:
+            assert nx.find_cycle(anomaly.proof.graph)
+        for edge in anomaly.proof.cycle:
             if edge.kind == "rt":
-                returned = history.ops[history.partner[edge.source]]
-                assert returned.time <= history.ops[edge.target].time
+                returned = history.ops[history.partner[edge.source.op]]
+                assert returned.time <= history.ops[edge.target.op].time
     assert checked > seeds.case_count / 15
 
 

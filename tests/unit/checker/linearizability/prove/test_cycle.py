@@ -19,12 +19,13 @@ from tests.support.oracles.drawn_cycles import SPECIFICATIONS, DrawnOp, find_fla
 from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.interface import Anomaly, DependencyEdge
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.initial_state import initial_value_hints
 from weaklink.checker.linearizability.prove.cells import select_cell_view
 from weaklink.checker.linearizability.prove.cycle import SourceIndex, find_cycle
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.checker.properties.sets import SetChecker, SetFullChecker
 from weaklink.harness.history.history import History
@@ -45,7 +46,7 @@ def explain(model: str, *rows: list[Any]) -> Anomaly:
 
 
 def restrict_to_picture(history: History, anomaly: Anomaly) -> History:
-    shown = anomaly.counterexample
+    shown = anomaly.proof.ops
     return History([op for op in history.ops if {op.index, history.partner[op.index]} & {*shown}])
 
 
@@ -61,16 +62,16 @@ def iter_violations(
 def verify_picture(
     model: str, history: History, by_index: dict[int, DrawnOp], anomaly: Anomaly
 ) -> None:
-    assert anomaly.violating_op in anomaly.counterexample
+    assert anomaly.proof.culprit in anomaly.proof.ops
     assert not linearizability.is_linearizable(
         MODELS[model](), restrict_to_picture(history, anomaly)
     )
-    if not anomaly.edges:
+    if not anomaly.proof.edges:
         return
     spec = SPECIFICATIONS[model]
-    drawn = [by_index[index] for index in anomaly.counterexample]
-    assert find_flaw(spec, drawn, anomaly.edges) is None, (drawn, anomaly.edges)
-    assert all(edge.kind in EDGE_KINDS and edge.label for edge in anomaly.edges)
+    drawn = [by_index[index] for index in anomaly.proof.ops]
+    assert find_flaw(spec, drawn, anomaly.proof.edges) is None, (drawn, anomaly.proof.edges)
+    assert all(edge.kind in EDGE_KINDS and edge.reason for edge in anomaly.proof.edges)
     omitted = [op for op in by_index.values() if op not in drawn and op.outcome in ("ok", "info")]
     updates = [op for op in omitted if op.f not in ("read", "contains")]
     assert not has_valid_order(spec, drawn, updates)
@@ -118,10 +119,10 @@ def test_generated_pictures_are_proofs_and_most_have_a_cycle(
         history, by_index, anomaly = next(violations)
         verify_picture(model, history, by_index, anomaly)
         if anomaly.finding.code == "divergent-reads":  # The two reads are the proof.
-            assert sum(by_index[index].f == "read" for index in anomaly.counterexample) >= 2
-            assert anomaly.edges or "whichever read came second" in anomaly.notes[0]
+            assert sum(by_index[index].f == "read" for index in anomaly.proof.ops) >= 2
+            assert anomaly.proof.edges or "whichever read came second" in anomaly.proof.notes[0]
         else:
-            has_cycle[bool(anomaly.edges)] += 1
+            has_cycle[bool(anomaly.proof.edges)] += 1
     assert has_cycle[True] >= least_share * has_cycle.total()
 
 
@@ -162,20 +163,23 @@ def test_cycle_passes_through_both_readers_who_disagree() -> None:
     anomaly = explain("register", *rows)
     assert anomaly.headline == "readers saw two writes in opposite orders"
     assert anomaly.description == "process 3 read 1 and then 2, but process 2 read 2 and then 1"
-    assert [(edge.source, edge.kind, edge.evidence) for edge in anomaly.edges] == [
+    assert [
+        (edge.source.op, edge.kind, tuple(anomaly.proof.list_evidence(edge)))
+        for edge in anomaly.proof.edges
+    ] == [
         (2, "wr", ()),
         (5, "rw", (9,)),
         (3, "wr", ()),
         (4, "rw", (8,)),
     ]
-    assert anomaly.edges[1].label == (
+    assert anomaly.proof.edges[1].reason == (
         "F read 2, and B is the only write of 2. But D read 1, and D finished before F began. "
         "So D must come before B."
     )
 
 
-def arrow(source: int, kind: str, target: int, *evidence: int) -> DependencyEdge:
-    return DependencyEdge(source, target, kind, evidence=evidence)
+def arrow(source: int, kind: str, target: int, *evidence: int) -> ProofEdge:
+    return ProofEdge.between(source, target, kind, evidence=evidence)
 
 
 def test_oracle_rejects_a_proof_with_a_missing_reversed_or_superfluous_part() -> None:
@@ -225,8 +229,8 @@ def test_value_from_another_key_is_shown_with_its_write(repeated: list[int]) -> 
     assert anomaly.headline == (
         "a read returned 591, which was written only to key 6 (value from another key)"
     )
-    assert [history.ops[index].key for index in anomaly.counterexample] == [6, 1]
-    assert not anomaly.edges
+    assert [history.ops[index].key for index in anomaly.proof.ops] == [6, 1]
+    assert not anomaly.proof.edges
     assert initial_value_hints(history, "register", [anomaly], UnlimitedBudget()) == []
 
 
@@ -234,7 +238,7 @@ def test_value_that_many_keys_have_is_not_traced_to_one() -> None:
     writes = [ok_op(0, 1, key, "write", 0, key=key) for key in (5, 6)]
     anomaly = explain("register", *writes, ok_op(2, 3, 1, "read", 0, key=1))
     assert anomaly.headline == "a read returned 0, which was never written"
-    assert len(anomaly.counterexample) == 1
+    assert len(anomaly.proof.ops) == 1
 
 
 @pytest.mark.parametrize(
@@ -252,28 +256,28 @@ def test_value_from_a_later_a_failed_or_a_misplaced_write_is_shown_with_it(
     seen = keyed_op(2, 3, 0, take, None, result)
     later = explain(model, seen, keyed_op(4, 5, 1, put, 9, 9))
     assert later.headline.endswith(f"returned 9 before it was {verb} (value from the future)")
-    assert [edge.kind for edge in later.edges] == ["rt", "wr"]
+    assert [edge.kind for edge in later.proof.cycle] == ["rt", "wr"]
 
     failed = explain(model, keyed_op(0, 1, 1, put, 9, 9, "fail"), seen)
     assert "failed" in failed.headline and f"only the failed {put}" in failed.description
     misplaced = explain(model, ok_op(0, 1, 1, put, 9, key="z"), seen)
     assert f'which was {verb} only to key "z"' in misplaced.headline
     for anomaly in (failed, misplaced):
-        assert (anomaly.counterexample, anomaly.edges) == ((0, 2), ())
+        assert (anomaly.proof.ops, anomaly.proof.edges) == ((0, 2), ())
 
 
 def test_lost_update_omits_the_chain_behind_it() -> None:
     chain = [ok_op(2 * i, 2 * i + 1, 0, "cas", [i or None, i + 1]) for i in range(30)]
     anomaly = explain("cas-register", *chain, ok_op(70, 71, 1, "cas", [29, 99]))
     assert anomaly.headline.endswith("(lost update)")
-    assert anomaly.counterexample == (56, 58, 60)
+    assert anomaly.proof.ops == (56, 58, 60)
 
 
 def test_chain_that_the_proof_needs_is_one_arrow() -> None:
     chain = [pending_op(i, i, "cas", [i, i + 1]) for i in range(1, 6)]
     reads = ok_op(10, 11, 8, "read", 6), ok_op(12, 13, 9, "write", 1)
     anomaly = explain("cas-register", *chain, *reads)
-    assert [(edge.kind, len(edge.evidence)) for edge in anomaly.edges] == [
+    assert [(edge.kind, len(edge.evidence)) for edge in anomaly.proof.edges] == [
         ("wr", 0),
         ("rt", 0),
         ("ww", 4),
@@ -287,7 +291,7 @@ def test_too_many_acquires_are_counted_if_no_cycle_shows_them() -> None:
     assert anomaly.description.endswith(
         "clients acquired 3 permits and released at most 1, and there are only 1"
     )
-    assert (len(anomaly.counterexample), anomaly.edges) == (4, ())
+    assert (len(anomaly.proof.ops), anomaly.proof.edges) == (4, ())
 
 
 def test_holder_of_a_reentrant_lock_is_shown_with_its_holds() -> None:
@@ -297,7 +301,7 @@ def test_holder_of_a_reentrant_lock_is_shown_with_its_holds() -> None:
     assert anomaly.description.endswith(
         "another client acquired the lock 2 times, and released it at most 1 time"
     )
-    assert (anomaly.counterexample, anomaly.edges) == ((4, 6, 8, 10), ())
+    assert (anomaly.proof.ops, anomaly.proof.edges) == ((4, 6, 8, 10), ())
 
 
 @pytest.mark.parametrize(
@@ -313,8 +317,8 @@ def test_cycles_of_workload_checkers_are_proofs(checker: Any, model: str, steps:
     ops = [DrawnOp(i, 2 * i, 2 * i + 1, *step) for i, step in enumerate(steps)]
     history, by_index = to_history(ops)
     (anomaly,) = checker.check(history, UnlimitedBudget()).anomalies
-    drawn = [by_index[index] for index in anomaly.counterexample]
-    assert find_flaw(SPECIFICATIONS[model], drawn, anomaly.edges) is None
+    drawn = [by_index[index] for index in anomaly.proof.ops]
+    assert find_flaw(SPECIFICATIONS[model], drawn, anomaly.proof.edges) is None
 
 
 def test_lost_value_has_no_cycle_if_an_unanswered_dequeue_may_have_taken_it() -> None:
@@ -323,8 +327,8 @@ def test_lost_value_has_no_cycle_if_an_unanswered_dequeue_may_have_taken_it() ->
         *enqueues, pending_op(3, 1, "dequeue", None, key=1), keyed_op(4, 5, 0, "drain", None, [])
     )
     (anomaly,) = TotalQueueChecker().check(history, UnlimitedBudget()).anomalies
-    assert not anomaly.edges
-    assert anomaly.notes == (
+    assert not anomaly.proof.edges
+    assert anomaly.proof.notes == (
         "A enqueued 1, and B left the queue empty. So each acknowledged value had to be delivered, "
         "but no response accounts for 2 of them.",
         "The other dequeues are too few to have removed all missing values.",

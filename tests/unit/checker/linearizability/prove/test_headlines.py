@@ -166,7 +166,7 @@ def test_disagreeing_reads_blame_the_one_with_the_older_value(
         ok_op(new, new + 10, 0, "read", 16, node="n1"),
     ]
     (anomaly,) = check_invalid("register", *parts).anomalies
-    assert build_history(*parts).ops[anomaly.violating_op].process == 11
+    assert build_history(*parts).ops[anomaly.proof.culprit].process == 11
     assert anomaly.description.startswith("read by process 11 through n2 returned 15 at ")
     assert anomaly.headline.startswith("n2 returned 15 after 16 had been ")
 
@@ -195,7 +195,7 @@ def test_lost_element_message_uses_the_times_of_its_add() -> None:
         format_headline({"lost-writes": compare_with_expected("lost-writes", result, {})})
         == "1 of 2 acknowledged elements lost"
     )
-    assert result.anomalies[0].description.endswith(
+    assert result.anomalies[0].message.endswith(
         "the first of them is 353; add 353 of key 1 was acknowledged through n2 at 10.1 s,"
         " 1.1 s after the start of partition [n2] and 1.9 s before kill n2"
     )

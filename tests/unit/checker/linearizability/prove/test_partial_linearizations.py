@@ -14,7 +14,7 @@ from tests.support.paths import DATA
 from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, CasRegisterModel, KvAppendModel, MutexModel, RegisterModel, check
-from weaklink.checker.interface import PartialLinearization, Verdict
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation
@@ -22,6 +22,7 @@ from weaklink.checker.linearizability.prove import provers as explain
 from weaklink.checker.linearizability.prove.counterexample import make_observer_predicate
 from weaklink.checker.linearizability.prove.story import StoryFinder
 from weaklink.checker.models.base import Model
+from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.harness.history.history import History
 from weaklink.harness.results.history_loader import load
 
@@ -29,7 +30,7 @@ from weaklink.harness.results.history_loader import load
 def partial_linearizations(history: History, model: Any) -> tuple[PartialLinearization, ...]:
     result = check(history, model)
     assert result.verdict == Verdict.INVALID
-    return result.anomalies[0].partial_linearizations
+    return result.anomalies[0].proof.list_exhibits(PartialLinearization)
 
 
 def describe_linearization(partial: PartialLinearization) -> list[str]:
@@ -128,7 +129,7 @@ def test_partial_linearizations_are_legal_ordered_and_maximal(name: str, seeds: 
         if result.verdict != Verdict.INVALID:
             continue
         model = MODELS[name]().specialize([op.f for op in history.ops])
-        partials = result.anomalies[0].partial_linearizations
+        partials = result.anomalies[0].proof.list_exhibits(PartialLinearization)
         assert partials, history.ops
         ops = {
             operation.op_id: operation
@@ -280,7 +281,9 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
         is_observer = make_observer_predicate(model, list(ops.values()))
         updates = [operation for operation in ops.values() if not is_observer(operation)]
         for partial in (
-            candidate for candidate in anomaly.partial_linearizations if not candidate.assumed
+            candidate
+            for candidate in anomaly.proof.list_exhibits(PartialLinearization)
+            if not candidate.assumed
         ):
             checked += 1
             rejected_op = ops[partial.illegal_next_ops[0].op]

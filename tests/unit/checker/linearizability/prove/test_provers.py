@@ -13,7 +13,8 @@ from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, UNKNOWN, CasRegisterModel, KvAppendModel, MutexModel, check
-from weaklink.checker.interface import Anomaly, Verdict
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
@@ -27,7 +28,7 @@ def first_anomaly(history: History, model: Any = CasRegisterModel) -> Anomaly:
 
 
 def edge_set(anomaly: Anomaly) -> set[tuple[int, str, int]]:
-    return {(e.source, e.kind, e.target) for e in anomaly.edges}
+    return {(e.source.op, e.kind, e.target.op) for e in anomaly.proof.cycle}
 
 
 PARTITION = {"fault": "partition", "state": "installed", "description": "[n1] | [n2 n3]"}
@@ -49,15 +50,16 @@ def test_stale_read_explanation_names_process_time_and_write() -> None:
         "read by process 3 through n2 returned 4 at 12.31 s, "
         "312 ms after write 7 by process 1 through n1 had been acknowledged"
     )
-    assert (anomaly.violating_op, anomaly.counterexample, anomaly.key) == (4, (0, 2, 4), None)
+    assert (anomaly.proof.culprit, anomaly.proof.ops, anomaly.key) == (4, (0, 2, 4), None)
     assert anomaly.window == (1 * MS, 12_312 * MS)
     assert edge_set(anomaly) == {(4, "rw", 2), (2, "rt", 4)}
-    assert [edge.evidence for edge in anomaly.edges] == [(), (0,)]
+    assert [anomaly.proof.list_evidence(edge) for edge in anomaly.proof.cycle] == [[], [0]]
 
 
 def test_active_fault_is_named() -> None:
     anomaly = first_anomaly(stale_read_history(fault_op(12_271, "start-partition", **PARTITION)))
-    assert anomaly.description.endswith("; 40 ms after the start of partition [n1] | [n2 n3]")
+    assert anomaly.fault_context == "; 40 ms after the start of partition [n1] | [n2 n3]"
+    assert "partition" not in anomaly.description
     healed = fault_op(12_050, "stop-partition", fault="partition", state="healed")
     before = first_anomaly(
         stale_read_history(fault_op(11_000, "start-partition", **PARTITION), healed)
@@ -70,9 +72,9 @@ def test_active_fault_is_named() -> None:
 def test_the_graph_of_a_stale_read_is_a_cycle() -> None:
     import networkx as nx
 
-    graph = first_anomaly(stale_read_history()).graph
-    assert set(nx.find_cycle(graph, 4)) >= {(4, 2), (2, 4)}
-    assert graph.edges[2, 4]["kind"] == "rt"
+    graph = first_anomaly(stale_read_history()).proof.graph
+    assert nx.find_cycle(graph, 4) == [(4, 2, 1), (2, 4, 0)]
+    assert graph.edges[2, 4, 0]["edge"].kind == "rt"
 
 
 def test_operations_of_the_window_and_the_key_are_listed() -> None:
@@ -94,19 +96,19 @@ def test_operations_of_the_window_and_the_key_are_listed() -> None:
 
 def test_unwritten_value_is_explained() -> None:
     never = first_anomaly(build_history(ok_op(0, 1, 0, "read", 9)))
-    assert (never.description, never.counterexample) == (
+    assert (never.description, never.proof.ops) == (
         "read by process 0 returned 9 at 1 ms, which was never written",
         (0,),
     )
     failed = [(0, 1, "invoke", "write", 9), (1, 1, "fail", "write", 9, {"error": "busy"})]
     seen = first_anomaly(build_history(failed, ok_op(2, 3, 0, "read", 9)))
-    assert seen.counterexample == (0, 2)
+    assert seen.proof.ops == (0, 2)
     assert seen.description == (
         "read by process 0 returned 9 at 3 ms, which only the failed write by process 1 (busy) "
         "tried to write"
     )
     later = [(4, 1, "invoke", "write", 9), (5, 1, "fail", "write", 9)]
-    assert first_anomaly(build_history(ok_op(2, 3, 0, "read", 9), later)).counterexample == (0,)
+    assert first_anomaly(build_history(ok_op(2, 3, 0, "read", 9), later)).proof.ops == (0,)
     elsewhere = [
         (0, 1, "invoke", "write", 9, {"key": "y"}),
         (1, 1, "fail", "write", 9, {"key": "y"}),
@@ -149,7 +151,7 @@ def test_non_monotonic_reads_are_explained() -> None:
     assert anomaly.description == (
         "read by process 1 returned 1 at 6 ms, 2 ms after a read by process 1 had returned 2"
     )
-    assert len(anomaly.counterexample) == 5
+    assert len(anomaly.proof.ops) == 5
 
 
 def test_conflicting_compare_and_sets_are_explained() -> None:
@@ -176,7 +178,7 @@ def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
             ok_op(4, 5, 2, "read", 5),
         )
     )
-    assert twice.counterexample == (0, 2, 4)
+    assert twice.proof.ops == (0, 2, 4)
     assert twice.description.endswith(
         "was written only once; the outcome of indeterminate operations follows from read "
         "by process 2 returned 5 at 5 ms"
@@ -188,7 +190,7 @@ def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
             ok_op(4, 5, 2, "read", 2),
         )
     )
-    assert set(cycle.counterexample) == {0, 1, 4}
+    assert set(cycle.proof.ops) == {0, 1, 4}
     chain = first_anomaly(
         build_history(
             ok_op(0, 1, 0, "write", 1),
@@ -212,7 +214,7 @@ def test_repeated_values_are_explained_by_possible_values() -> None:
         "read by process 2 returned 0 at 101 ms, 22 ms after write 1 by process 0 had been "
         "acknowledged, when the value could only have been 1"
     )
-    assert len(anomaly.counterexample) <= 3
+    assert len(anomaly.proof.ops) <= 3
 
 
 def test_long_read_lists_all_possible_values() -> None:
@@ -256,7 +258,7 @@ def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) ->
         )
         if not match:
             continue
-        at = history.partner[result.anomalies[0].violating_op]
+        at = history.partner[result.anomalies[0].proof.culprit]
         if history.ops[at].f != "read":
             continue
         checked += 1
@@ -281,7 +283,11 @@ def test_indeterminate_writes_stay_out_of_counterexample() -> None:
     anomaly = first_anomaly(
         build_history(*indeterminate, *writes, ok_op(8_000, 8_001, 1, "read", 0))
     )
-    assert (len(anomaly.counterexample), anomaly.omitted_op_count, anomaly.verified) == (3, 0, True)
+    assert (len(anomaly.proof.ops), anomaly.proof.omitted_op_count, anomaly.proof.verified) == (
+        3,
+        0,
+        True,
+    )
 
 
 def test_other_models_are_explained_too() -> None:
@@ -317,8 +323,8 @@ def test_lost_append_counterexample_is_the_append_and_next_get(count: int) -> No
     end = 4 * count
     lost = (ok_op(end, end + 1, 0, "append", "z"), ok_op(end + 2, end + 3, 1, "get", content))
     anomaly = first_anomaly(build_history(*appends_with_reads(texts), *lost), KvAppendModel)
-    assert anomaly.counterexample == (end, end + 2)
-    assert anomaly.verified
+    assert anomaly.proof.ops == (end, end + 2)
+    assert anomaly.proof.verified
     assert (
         ', 2 ms after append "z" by process 0 had been acknowledged, when the value could only '
         f"have been {formatting.format_value(content + 'z')}"
@@ -370,7 +376,7 @@ def test_lost_append_counterexample_omits_irrelevant_appends() -> None:
     anomaly = first_anomaly(
         build_history(*texts, *late, *extra, ok_op(42, 43, 1, "get", "abcdefgh")), KvAppendModel
     )
-    assert len(anomaly.counterexample) == 2
+    assert len(anomaly.proof.ops) == 2
 
 
 def test_untimed_history_is_explained_without_times() -> None:
@@ -394,15 +400,15 @@ def test_unique_value_counterexamples_are_small_and_correct(name: str, seeds: Se
             continue
         checked += 1
         anomaly = result.anomalies[0]
-        assert anomaly.violating_op in anomaly.counterexample
+        assert anomaly.proof.culprit in anomaly.proof.ops
         if name == "register":
-            assert len(anomaly.counterexample) <= 6
-        kept = {history.ops[i].process for i in anomaly.counterexample}
+            assert len(anomaly.proof.ops) <= 6
+        kept = {history.ops[i].process for i in anomaly.proof.ops}
         assert kept
         whole = [
             op
             for i, op in enumerate(history.ops)
-            if _is_in_counterexample(history, i, anomaly.counterexample)
+            if _is_in_counterexample(history, i, anomaly.proof.ops)
         ]
         assert not linearizability.is_linearizable(CasRegisterModel(), History(whole)), (
             history.ops,
@@ -414,7 +420,7 @@ def test_unique_value_counterexamples_are_small_and_correct(name: str, seeds: Se
             and "before" not in anomaly.description
             and " after " in anomaly.description
         ):
-            assert nx.find_cycle(anomaly.graph), (history.ops, anomaly)
+            assert nx.find_cycle(anomaly.proof.graph), (history.ops, anomaly)
     assert checked > seeds.case_count / 15
 
 
@@ -449,11 +455,11 @@ def test_lookalike_of_written_value_is_pointed_out(
 def test_concurrent_restart_is_named() -> None:
     kill = fault_op(11_000, "kill", fault="kill", state="installed", targets=["n2"])
     restart = fault_op(12_211, "start", fault="kill", state="healed")
-    assert first_anomaly(stale_read_history(kill, restart)).description.endswith(
+    assert first_anomaly(stale_read_history(kill, restart)).message.endswith(
         "; 100 ms after the restart of n2"
     )
     partition = fault_op(11_500, "start-partition", **PARTITION)
-    assert first_anomaly(stale_read_history(kill, partition, restart)).description.endswith(
+    assert first_anomaly(stale_read_history(kill, partition, restart)).message.endswith(
         "; 811 ms after the start of partition [n1] | [n2 n3], 100 ms after the restart of n2"
     )
 
@@ -471,7 +477,7 @@ def test_concurrent_epoch_change_is_named() -> None:
     ]
     second = [*role_event(12_050, "n2", "head", 4), *role_event(12_051, "n3", "tail", 4)]
     assert first_anomaly(stale_read_history(first)).description.endswith("had been acknowledged")
-    assert first_anomaly(stale_read_history(first, second)).description.endswith(
+    assert first_anomaly(stale_read_history(first, second)).message.endswith(
         "; 262 ms after epoch 4 began (head n2, tail n3)"
     )
     partition = fault_op(12_271, "start-partition", **PARTITION)
@@ -549,4 +555,4 @@ def test_counterexample_reports_its_start_states() -> None:
         ok_with_result(2 * i, 2 * i + 1, 0, f, value if f == "enqueue" else None, value)
         for i, (f, value) in enumerate(takes)
     ]
-    assert first_anomaly(build_history(*rows), "fifo-queue").start_states == ('["b"]',)
+    assert first_anomaly(build_history(*rows), "fifo-queue").proof.start_states == ('["b"]',)

@@ -18,9 +18,9 @@ from tests.support.builders.histories import history_from_rows
 from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.interface import Anomaly
 from weaklink.checker.linearizability.prove import from_cycle, story
 from weaklink.checker.linearizability.prove.messages.stories import PROOF_ONLY_NOTE
+from weaklink.checker.proof.anomaly import Anomaly
 
 
 @pytest.fixture(autouse=True)
@@ -117,8 +117,8 @@ def explain(attempts: list[Attempt], model: str) -> tuple[Anomaly, dict[int, Att
 
 def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     anomaly, by_index = explain(attempts, model)
-    marked = by_index[anomaly.violating_op]
-    shown = {by_index[index] for index in anomaly.counterexample}
+    marked = by_index[anomaly.proof.culprit]
+    shown = {by_index[index] for index in anomaly.proof.ops}
     omitted = set(attempts) - shown
     assert not has_valid_order(shown, omitted)
     earlier = [op for op in set(attempts) - {marked} if op.start < marked.end]
@@ -129,14 +129,14 @@ def verify_story(attempts: list[Attempt], model: str) -> Anomaly:
     # From the initial state, this needs the write behind each value that is read.
     assert has_valid_order(shown - {marked})
 
-    proof = anomaly.minimal_proof or anomaly
+    proof = anomaly.minimal_proof or anomaly.proof
     optional = {by_index[index] for index in proof.optional_ops}
-    required = {by_index[index] for index in proof.counterexample} - optional
+    required = {by_index[index] for index in proof.ops} - optional
     assert proof.verified
     assert not has_valid_order(required, attempts)
 
-    assert PROOF_ONLY_NOTE not in anomaly.notes
-    note = " ".join(anomaly.notes)
+    assert PROOF_ONLY_NOTE not in anomaly.proof.notes
+    note = " ".join(anomaly.proof.notes)
     if "omitted write" in note:
         named = re.search(r"by process (\d+)", note)
         assert not named or attempts[int(named[1])] in shown
@@ -180,19 +180,19 @@ def test_stale_read_is_shown_with_the_latest_write() -> None:
         ("read", 8),
         ("read", 5),
     )
-    assert verify_story(attempts, "cas-register").counterexample == (12, 16)
+    assert verify_story(attempts, "cas-register").proof.ops == (12, 16)
 
 
 def test_writes_behind_a_compare_and_set_are_found_in_a_long_history() -> None:
     start = [("write", 0), ("cas", (0, 1)), ("cas", (1, 2))] * story.LOOK_BACK_OPS
     attempts = in_sequence(*start, ("read", 1))
     anomaly, by_index = explain(attempts, "cas-register")
-    assert [by_index[index] for index in anomaly.counterexample] == attempts[-4:]
+    assert [by_index[index] for index in anomaly.proof.ops] == attempts[-4:]
 
 
 def test_proof_is_shown_if_the_story_is_too_long() -> None:
     chain = [("cas", (0, 1)), ("cas", (1, 0))] * 15
     anomaly, _ = explain(in_sequence(("write", 0), *chain, ("read", 1)), "cas-register")
-    assert anomaly.verified
+    assert anomaly.proof.verified
     assert anomaly.minimal_proof is None
-    assert PROOF_ONLY_NOTE in anomaly.notes
+    assert PROOF_ONLY_NOTE in anomaly.proof.notes

@@ -113,7 +113,7 @@ def test_starting_before_all_invoked_enter_is_invalid():
     assert "only 1 of 2 participants had asked to enter: participant 2 had not" in str(
         result.message
     )
-    assert {edge.kind for edge in result.anomalies[0].edges} == {"rt", "required"}
+    assert {edge.kind for edge in result.anomalies[0].proof.cycle} == {"rt", "required"}
 
 
 def test_starting_at_zxid_before_all_entered_is_invalid():
@@ -144,7 +144,7 @@ def test_leaving_while_another_znode_exists_is_invalid():
     )
     assert result.data["violations"] == {LEFT_EARLY.name: 1}
     assert "deleted its znode only at zxid 1:8" in str(result.message)
-    assert len(result.anomalies[0].counterexample) == 3
+    assert len(result.anomalies[0].proof.ops) == 3
 
 
 def test_leaving_while_another_still_computes_is_invalid():

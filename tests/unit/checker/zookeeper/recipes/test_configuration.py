@@ -107,8 +107,8 @@ def test_mixed_configuration_report_shows_both_configurations() -> None:
         "configuration 2 during the read, and the reader did not retry"
     )
     [anomaly] = result.anomalies
-    assert history.ops[anomaly.violating_op].f == "read"
-    assert [(edge.kind, edge.label) for edge in anomaly.edges] == [
+    assert history.ops[anomaly.proof.culprit].f == "read"
+    assert [(edge.kind, edge.reason) for edge in anomaly.proof.cycle] == [
         ("wr", "B wrote configuration 2, and A found it in part 2."),
         ("rw", "B replaces all parts, but A still found the older configuration 1 in part 1."),
     ]

@@ -130,8 +130,8 @@ def test_lost_update_report_shows_both_increments() -> None:
         " and at zxid 1:8: the second increment overwrote the first"
     )
     [anomaly] = result.anomalies
-    assert history.ops[anomaly.violating_op].process == 1
-    assert {(e.kind, history.ops[e.source].process) for e in anomaly.edges} == {
+    assert history.ops[anomaly.proof.culprit].process == 1
+    assert {(e.kind, history.ops[e.source.op].process) for e in anomaly.proof.cycle} == {
         ("rw", 0),
         ("rw", 1),
     }

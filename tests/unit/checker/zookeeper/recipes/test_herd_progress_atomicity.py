@@ -164,7 +164,7 @@ def test_read_of_partial_update_is_invalid_and_names_writer():
     )
     assert result.verdict == "invalid"
     assert "process 0 crashed after it had written 7 to 1 of 2 znodes" in str(result.message)
-    assert result.anomalies[0].violating_op == 6
+    assert result.anomalies[0].proof.culprit == 6
 
 
 def test_reads_without_the_lock_are_ignored():

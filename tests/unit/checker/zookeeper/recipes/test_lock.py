@@ -71,8 +71,8 @@ def test_stale_token_write_after_newer_write_is_reported():
         "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.message
     )
     anomaly = result.anomalies[0]
-    assert history.ops[anomaly.violating_op].value == 3
-    assert [edge.kind for edge in anomaly.edges] == ["zxid", "required"]
+    assert history.ops[anomaly.proof.culprit].value == 3
+    assert [edge.kind for edge in anomaly.proof.cycle] == ["zxid", "required"]
 
 
 def test_write_with_an_older_token_at_the_zxid_of_a_newer_write_is_invalid():

@@ -127,7 +127,7 @@ def confirm_proof(subject: ProofSubject, seed: int) -> tuple[str, AnomalyDrawing
     for anomaly, drawing in zip(result.anomalies, drawings, strict=True):
         assert not find_flaws(drawing, subject.rules), drawing
         assert not find_false_notes(drawing, history), drawing
-        assert {edge.kind for edge in anomaly.edges} <= set(EDGE_KINDS)
+        assert {edge.kind for edge in anomaly.proof.cycle} <= set(EDGE_KINDS)
         assert anomaly.headline.endswith(")")
         # Without a cycle, the notes must argue about the drawn operations.
         names = "|".join(op.name for op in drawing.ops)

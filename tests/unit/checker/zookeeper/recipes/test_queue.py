@@ -160,9 +160,9 @@ def test_duplicate_take_report_shows_both_takes() -> None:
         "at zxid 1:9"
     )
     [anomaly] = result.anomalies
-    assert history.ops[anomaly.violating_op].process == 1 and {e.kind for e in anomaly.edges} == {
-        "rw"
-    }
+    assert history.ops[anomaly.proof.culprit].process == 1 and {
+        e.kind for e in anomaly.proof.cycle
+    } == {"rw"}
 
 
 def test_lost_item_report_includes_evidence() -> None:

@@ -139,13 +139,13 @@ def test_bounded_recording_shows_the_state_behind_an_expected_stale_read(
     anomalies = results["linearizable"].anomalies
     assert len(anomalies) > 1
     for anomaly in anomalies:
-        assert set(anomaly.counterexample) <= {step.invoked for step in recording.steps}
-        read = history.ops[history.partner[anomaly.violating_op]]
+        assert set(anomaly.proof.ops) <= {step.invoked for step in recording.steps}
+        read = history.ops[history.partner[anomaly.proof.culprit]]
         states = [state for state in recording.states if state.node == read.node]
         earlier = [state for state in states if state.time < read.time]
         assert earlier[-1].fields[f"key {read.key}"] == str(read.value)
     (first,) = (step for step in recording.steps if step.rank == 1)
-    assert first.completed == (anomalies[0].violating_op,)
+    assert first.completed == (anomalies[0].proof.culprit,)
     assert "GetData" in {message.type for message in recording.messages}
 
 

@@ -275,4 +275,4 @@ def test_proof_lists_the_cycle_or_else_the_operations(tmp_path: Path) -> None:
     history, anomaly = many_processes_example(200)
     page = write_page(tmp_path, history, anomaly)
     assert "The operations involved" in page.read_text()
-    assert set(read_page_data(page).anomalies[0].ops) >= set(anomaly.counterexample)
+    assert set(read_page_data(page).anomalies[0].ops) >= set(anomaly.proof.ops)

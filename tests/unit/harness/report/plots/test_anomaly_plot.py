@@ -12,7 +12,7 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 from msgspec.structs import replace
 
-from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
+from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example, with_proof
 from tests.support.figure_geometry import (
     find_layout_flaws,
     find_legend_flaws,
@@ -22,8 +22,10 @@ from tests.support.figure_geometry import (
     record_figures,
 )
 from tests.support.seeds import Seeds
-from weaklink.checker.interface import Anomaly, ClientPeriod, DependencyEdge, QuotedLogEntry
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import ClientPeriod, QuotedLogEntry
 from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.proof import Proof, ProofEdge, ProofVertex
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK, observation
@@ -98,7 +100,9 @@ def test_plot_has_the_proof_and_its_fault_but_no_bystander(tmp_path: Path) -> No
 @pytest.mark.parametrize("edge_count", [0, 1])
 def test_plot_without_a_cycle_says_so_and_has_no_arrow(tmp_path: Path, edge_count: int) -> None:
     history, anomaly = stale_read_example()
-    texts = list_texts(draw(tmp_path, history, replace(anomaly, edges=anomaly.edges[:edge_count])))
+    texts = list_texts(
+        draw(tmp_path, history, with_proof(anomaly, edges=anomaly.proof.cycle[:edge_count]))
+    )
     assert NO_CYCLE_NOTE in texts
     assert CYCLE_HEADING not in texts and EDGE_KINDS["rt"].title not in texts
 
@@ -112,10 +116,8 @@ def test_anomaly_without_an_operation_shows_its_evidence(tmp_path: Path, has_eve
         for node in ("n1", "n2")
         for index in range(1, 8)
     )
-    observations = (0,) if has_event else ()
-    anomaly = Anomaly(
-        "wrong", None, (), (0, SECOND), observations=observations, log_entries=entries
-    )
+    vertices = (ProofVertex(0),) if has_event else ()
+    anomaly = Anomaly("wrong", Proof(vertices, exhibits=entries), (0, SECOND))
     figure = draw(tmp_path, History([event]), anomaly)
     texts = list_texts(figure)
     assert find_layout_flaws(figure) == []
@@ -131,12 +133,13 @@ def test_pause_and_event_of_a_client_are_drawn(tmp_path: Path) -> None:
     second = builder.add_op(1, "acquire", None, 4 * SECOND, 5 * SECOND, session="0x2")
     history = builder.build_history()
     expiry = replace(observation("session", "expired", session="0x1"), index=4, time=6 * SECOND)
-    edges = (DependencyEdge(2, 4, "rt"), DependencyEdge(4, 2, "required", evidence=(0,)))
-    anomaly = replace(
-        builder.build_anomaly(history, [first, second], second, [], "held twice"),
+    edges = (ProofEdge.between(2, 4, "rt"), ProofEdge.between(4, 2, "required", evidence=(0,)))
+    anomaly = builder.build_anomaly(history, [first, second], second, [], "held twice")
+    anomaly = with_proof(
+        anomaly,
+        vertices=(*anomaly.proof.vertices, ProofVertex(4)),
         edges=edges,
-        observations=(4,),
-        client_periods=(ClientPeriod(0, SECOND, 6 * SECOND, "paused for 5 s"),),
+        exhibits=(ClientPeriod(0, SECOND, 6 * SECOND, "paused for 5 s"),),
     )
     figure = draw(tmp_path, History([*history.ops, expiry]), anomaly)
     assert "paused for 5 s" in list_texts(figure)
@@ -168,7 +171,7 @@ def generate_awkward_anomaly(rng: random.Random) -> tuple[History, Anomaly]:
     history = builder.build_history()
     cycle = rng.sample(op_ids, rng.randint(2, len(op_ids)))
     edges = [
-        DependencyEdge(
+        ProofEdge.between(
             source,
             target,
             rng.choice(list(EDGE_KINDS)),
@@ -178,13 +181,18 @@ def generate_awkward_anomaly(rng: random.Random) -> tuple[History, Anomaly]:
         for source, target in zip(cycle, [*cycle[1:], cycle[0]], strict=True)
     ]
     anomaly = builder.build_anomaly(history, op_ids, cycle[0], edges, generate_text(rng, 90))
-    return history, replace(
+    anomaly = with_proof(
         anomaly,
-        edges=anomaly.edges if rng.random() < 0.7 else (),
-        violation_label=generate_text(rng, 12),
+        edges=anomaly.proof.cycle if rng.random() < 0.7 else (),
+        label=generate_text(rng, 12),
         notes=(generate_text(rng, 50),),
-        position_labels=((anomaly.violating_op, generate_text(rng, 3)),),
     )
+    position = generate_text(rng, 3)
+    vertices = tuple(
+        replace(vertex, position=position) if vertex.index == anomaly.proof.culprit else vertex
+        for vertex in anomaly.proof.vertices
+    )
+    return history, with_proof(anomaly, vertices=vertices)
 
 
 @pytest.mark.slow
@@ -256,8 +264,7 @@ def test_sessions_are_shown_if_a_process_has_several(tmp_path: Path, second_sess
 @pytest.mark.slow
 def test_header_states_the_rule_and_leaves_faults_to_the_timeline(tmp_path: Path) -> None:
     history, anomaly = stale_read_example()
-    context = "; 352 ms after partition [n1] | [n2 n3]"
-    anomaly = replace(anomaly, finding=FindingCode.ELEMENT_STALE.finding(""), fault_context=context)
+    anomaly = replace(anomaly, finding=FindingCode.ELEMENT_STALE.finding(""))
     text = " ".join(list_texts(draw(tmp_path, history, anomaly)))
     assert "The rule: A read must have every element" in text
     assert "had been acknowledged" in text and "352 ms after" not in text

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly, DependencyEdge
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import Blame, Proof, ProofEdge, ProofVertex, make_vertices
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.formatting import format_call_label
@@ -101,7 +102,8 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
         text = path.read_text()
         assert "watch event" in text and "session event" in text
     else:
-        violation = Anomaly("wrong event: ...", 0, (0, 3), (0, 9 * MS), observations=(5,))
+        proof = Proof((*make_vertices([3], culprit=0), ProofVertex(5)))
+        violation = Anomaly("wrong event: ...", proof, (0, 9 * MS))
         anomaly.plot_anomaly(
             path,
             violation,
@@ -124,11 +126,13 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
 def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
     history = watch_history()
     path = tmp_path / "x.svg"
-    edges = (DependencyEdge(0, 3, "zxid", "1.7 is before 1.9"), DependencyEdge(3, 0, "required"))
-    violation = Anomaly(
-        "lost watch: ...", 0, (0, 3), (0, 9 * MS), edges, violation_label="lost watch",
-        position_labels=((3, "zxid 1:9"),), notes=("log 1.9: setData /a 6", "log 1.10: noop"),
-    )  # fmt: skip
+    edges = (
+        ProofEdge.between(0, 3, "zxid", "1.7 is before 1.9"),
+        ProofEdge.between(3, 0, "required"),
+    )
+    vertices = (ProofVertex(0, "A", Blame.CULPRIT), ProofVertex(3, "B", position="zxid 1:9"))
+    proof = Proof(vertices, edges, ("log 1.9: setData /a 6", "log 1.10: noop"), label="lost watch")
+    violation = Anomaly("lost watch: ...", proof, (0, 9 * MS))
     anomaly.plot_anomaly(
         path,
         violation,

@@ -9,7 +9,8 @@ from typing import Any
 
 from hypothesis import given, strategies as st
 
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import Proof, make_vertices
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import FAIL, INFO, invoke, ok
@@ -74,8 +75,7 @@ def test_timeline_reports_truncation(builder: Any, tmp_path: Path) -> None:
     history = make_read_history(builder, 1000)
     error = Anomaly(
         "",
-        violating_op=history.calls[700].invoke.index,
-        counterexample=(),
+        Proof(make_vertices((), culprit=history.calls[700].invoke.index)),
         window=(0, 1),
     )
     timeline.plot_timeline(tmp_path / "t.svg", history, [], [error], concurrency=10, max_ops=300)
@@ -98,8 +98,7 @@ def test_large_counterexample_plots_ops_nearest_to_the_violation() -> None:
     calls = {i: Call(invoke("read", time=i * MS, process=i), None) for i in range(0, 400, 2)}
     anomaly = Anomaly(
         "",
-        violating_op=200,
-        counterexample=tuple(calls),
+        Proof(make_vertices(tuple(calls), culprit=200)),
         window=(0, 400 * MS),
     )
     core = select_counterexample_ops(anomaly, calls)

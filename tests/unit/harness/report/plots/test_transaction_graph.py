@@ -8,9 +8,9 @@ from typing import Any
 from xml.etree import ElementTree
 
 import pytest
-from msgspec.structs import replace
 
 from tests.support.browser import Browser
+from tests.support.builders.anomalies import with_proof
 from tests.support.builders.transactions import txn_history
 from tests.support.figure_geometry import find_layout_flaws, list_texts, record_figures
 from tests.support.generators.transaction_anomalies import generate_invalid_histories
@@ -18,7 +18,7 @@ from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_proof_statements import generate_anomalies
-from weaklink.checker.interface import Anomaly
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.micro_op_text import list_micro_ops
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
@@ -62,8 +62,10 @@ def assert_legible(anomaly: Anomaly, calls: dict[int, Call]) -> None:
     """Assert that all is drawn, no text is covered, and each edge touches what it cites."""
     layout = lay_out_transactions(anomaly, calls)
     rows = {row.op: row for row in layout.rows}
-    assert set(rows) == set(anomaly.counterexample)
-    assert len(layout.arrows) == len([statement for statement in anomaly.proof if statement.kind])
+    assert set(rows) == set(anomaly.proof.ops)
+    assert len(layout.arrows) == len(
+        [statement for statement in anomaly.proof.edges if statement.kind]
+    )
     texts = []
     for op, row in rows.items():
         omitted = sum(int(cell.box.text.split()[1]) for cell in row.cells if cell.position is None)
@@ -103,9 +105,9 @@ def assert_figure_has_no_flaws(anomaly: Anomaly, history: History, path: Path) -
         plot_anomaly(path, anomaly, index_calls(history), (), title=anomaly.headline, png=False)
     assert find_layout_flaws(figures[0]) == []
     texts = list_texts(figures[0])
-    for kind in {statement.kind for statement in anomaly.proof} & set(EDGE_KINDS):
+    for kind in {statement.kind for statement in anomaly.proof.edges} & set(EDGE_KINDS):
         assert EDGE_KINDS[kind].title in texts
-    assert any(text.startswith("No cycle") for text in texts) == (not anomaly.edges)
+    assert any(text.startswith("No cycle") for text in texts) == (not anomaly.proof.cycle)
 
 
 @pytest.mark.slow
@@ -156,9 +158,9 @@ def test_plot_and_terminal_show_the_names_and_the_cited_micro_ops(tmp_path: Path
     assert plotted.count("T1") == 2  # In the graph, and in its lane.
     assert "append 1 to k0" in plotted
     assert "T1: ..., append 1 to k0, ..., read k1 -> [1], ... ok" in printed
-    for statement in anomaly.proof:
-        assert statement.text in " ".join(plotted)
-        assert statement.text in printed
+    for statement in anomaly.proof.edges:
+        assert statement.reason in " ".join(plotted)
+        assert statement.reason in printed
 
 
 def render_transaction_graph(anomaly: Anomaly, calls: dict[int, Call]) -> str:
@@ -171,10 +173,10 @@ def test_html_is_escaped_and_identifies_each_transaction() -> None:
     root = ElementTree.fromstring(render_transaction_graph(anomaly, calls))
     assert root.findall(".//script") == root.findall(".//*[@id]") == []
     rows = root.findall(".//*[@tabindex='0']")
-    assert (
-        tuple((int(row.get("data-op")), row.findtext("text")) for row in rows) == anomaly.op_names
+    assert tuple((int(row.get("data-op")), row.findtext("text")) for row in rows) == tuple(
+        anomaly.proof.names.items()
     )
-    assert build_transaction_figure(replace(anomaly, proof=(), op_names=()), calls) is None
+    assert build_transaction_figure(with_proof(anomaly, edges=()), calls) is None
 
 
 @pytest.mark.slow

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
-from weaklink.checker.interface import Anomaly, DependencyEdge
+from tests.support.builders.anomalies import with_proof
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.proof import ProofEdge, make_vertices
 from weaklink.harness.history.history import History
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.ascii_timeline import anomaly_to_dict, format_timeline
@@ -36,8 +37,8 @@ def test_timeline_needs_only_the_counterexample_calls(
     stale_read_anomaly: tuple[History, Anomaly],
 ) -> None:
     history, anomaly = stale_read_anomaly
-    selected_calls = index_calls(history, set(anomaly.counterexample))
-    assert set(selected_calls) == set(anomaly.counterexample)
+    selected_calls = index_calls(history, set(anomaly.proof.ops))
+    assert set(selected_calls) == set(anomaly.proof.ops)
     assert format_timeline(anomaly, selected_calls) == format_timeline(
         anomaly, index_calls(history)
     )
@@ -51,18 +52,15 @@ def test_start_states_and_irrelevant_response_are_marked(builder: Any) -> None:
     history = b.build_history()
     core = [first, links[-1], read]
     edges = [
-        DependencyEdge(links[-1], read, "rt"),
-        DependencyEdge(read, links[-1], "rw", "C saw A."),
+        ProofEdge.between(links[-1], read, "rt"),
+        ProofEdge.between(read, links[-1], "rw", "C saw A."),
     ]
     base_anomaly = b.build_anomaly(history, core, read, edges, "said")
-    anomaly = Anomaly(
-        base_anomaly.description,
-        base_anomaly.violating_op,
-        base_anomaly.counterexample,
-        base_anomaly.window,
-        base_anomaly.edges,
+    indices = [b.history_index(op_id) for op_id in core]
+    anomaly = with_proof(
+        base_anomaly,
+        vertices=make_vertices(indices, culprit=indices[-1], optional_ops=indices[:1]),
         verified=True,
-        optional_ops=(b.history_index(first),),
         start_states=("1", "another value"),
     )
     text = format_timeline(anomaly, index_calls(history))
@@ -90,7 +88,7 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
     b = builder
     writes = [b.add_op(0, "write", n, 20 * n, 20 * n + 10) for n in range(30)]
     history = b.build_history()
-    anomaly = replace(
+    anomaly = with_proof(
         b.build_anomaly(history, writes, writes[-1], [], "said"),
         verified=True,
         omitted_op_count=70,
@@ -101,7 +99,7 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
         "(checked in isolation):"
     )
     assert len(text) == 1 + 20
-    single_op_anomaly = replace(
+    single_op_anomaly = with_proof(
         b.build_anomaly(history, writes[:1], writes[0], [], "said"), verified=True
     )
     header = "one operation that cannot be put in any valid order (checked in isolation):"

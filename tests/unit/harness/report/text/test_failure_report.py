@@ -12,10 +12,11 @@ import yaml
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
-from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
-from weaklink.checker.interface import CheckResult, DependencyEdge, LogExcerpt, Verdict
+from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example, with_proof
+from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
 from weaklink.checker.proof.findings import Finding, FindingCode
 from weaklink.checker.proof.gaps import GapCode
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -121,7 +122,10 @@ def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
     read = builder.add_op(3, "read", None, 5 * SECOND, 5 * SECOND + MS, result=4, key=5, node="n1")
     new = builder.add_op(2, "write", 7, 4 * SECOND, 4 * SECOND + MS, key=5, node="n2")
     history = builder.build_history()
-    edges = [DependencyEdge(new, read, "rt"), DependencyEdge(read, new, "rw", evidence=(old,))]
+    edges = [
+        ProofEdge.between(new, read, "rt"),
+        ProofEdge.between(read, new, "rw", evidence=(old,)),
+    ]
     anomaly = builder.build_anomaly(history, [read, new, old], read, edges, "stale")
     report = write_failure_report(
         tmp_path, {"linearizable": CheckResult(Verdict.INVALID, "key 5", {}, (anomaly,))}, history
@@ -323,7 +327,7 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
 
     def ruled_out(verified: bool | None, verdict: str, **kwargs: Any) -> str:
         violation = CheckResult(
-            Verdict.INVALID, "key 5", {}, (replace(anomaly, verified=verified),)
+            Verdict.INVALID, "key 5", {}, (with_proof(anomaly, verified=verified),)
         )
         results = {
             "linearizable": violation,

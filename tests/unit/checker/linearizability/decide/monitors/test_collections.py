@@ -184,7 +184,7 @@ def violation_message(model: str, *rows: list[Any]) -> str | None:
     assert list(result.data["algorithms"]) == [
         f"{model.replace('fifo-', '').replace('-', ' ')} monitor"
     ]
-    assert result.anomalies[0].verified
+    assert result.anomalies[0].proof.verified
     return result.message
 
 

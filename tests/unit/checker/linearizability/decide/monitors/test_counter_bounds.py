@@ -86,4 +86,4 @@ def test_violation_is_explained_despite_many_timeouts(
     result = check(history, "counter")
     assert result.data["algorithms"] == {"counter bounds": 1}
     assert [finding.code for finding in result.findings] == [code]
-    assert len(result.anomalies[0].counterexample) == size
+    assert len(result.anomalies[0].proof.ops) == size

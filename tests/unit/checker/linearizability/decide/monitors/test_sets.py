@@ -81,7 +81,7 @@ def violation_message(*rows: list[Any]) -> str | None:
     result = check(build_history(*rows), "set")
     assert result.verdict == Verdict.INVALID
     assert result.data["algorithms"] == {"set monitor": 1}
-    assert result.anomalies[0].verified
+    assert result.anomalies[0].proof.verified
     return result.message
 
 
@@ -173,5 +173,5 @@ def test_bad_read_is_found_among_many_timeouts(seen: list[int], size: int, messa
     rows = [ok_op(0, 1, 0, "add", 0), read(900, 901, 0, seen), ok_op(902, 903, 0, "add", 500)]
     rows += [[(i, i, "invoke", "remove" if i % 2 else "add", i // 2)] for i in range(2, 100)]
     (anomaly,) = check(build_history(*rows), "set").anomalies
-    assert anomaly.verified and len(anomaly.counterexample) == size
+    assert anomaly.proof.verified and len(anomaly.proof.ops) == size
     assert message in anomaly.description

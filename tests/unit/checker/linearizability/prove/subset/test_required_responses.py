@@ -25,11 +25,13 @@ from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, LinearizabilityChecker, TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.op_queries import MalformedHistoryError
-from weaklink.checker.interface import Anomaly, Verdict
+from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.prove.subset.required_responses import ResponseMinimizer
 from weaklink.checker.models.base import UNKNOWN, Model
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.checker.properties.counter import CounterBoundsChecker
 from weaklink.checker.properties.queues import UnorderedQueueChecker
 from weaklink.harness.history.formatting import format_call_label, format_route
@@ -59,7 +61,11 @@ def explain_history(model: Any, history: History) -> ExplainedHistory | None:
     result = LinearizabilityChecker(model, imported=True).check(history, UnlimitedBudget())
     if result.verdict != Verdict.INVALID:
         return None
-    anomaly = result.anomalies[0].minimal_proof or result.anomalies[0]
+    anomaly = result.anomalies[0]
+    if anomaly.minimal_proof:
+        anomaly = replace(
+            anomaly, proof=replace(anomaly.minimal_proof, exhibits=anomaly.proof.exhibits)
+        )
     return ExplainedHistory(model, history, anomaly, format_timeline(anomaly, index_calls(history)))
 
 
@@ -114,7 +120,7 @@ def is_non_linearizable(model: Any, history: History) -> bool:
 
 def test_transaction_that_reveals_increment_semantics_is_cited() -> None:
     explained = first_invalid_case("multi-kv", 988789946)
-    assert len(explained.anomaly.counterexample) == 3 and IRRELEVANT_RESPONSE_NOTE not in "".join(
+    assert len(explained.anomaly.proof.ops) == 3 and IRRELEVANT_RESPONSE_NOTE not in "".join(
         explained.text
     ), explained
 
@@ -123,9 +129,7 @@ def printed_rows(explained: ExplainedHistory) -> dict[int, str]:
     """Return the printed timeline rows, keyed by the index of the operation's invocation."""
     printed = [line for line in explained.text if re.match(r" ?[A-Z]  process ", line)]
     calls = index_calls(explained.history)
-    found = dict(
-        zip(sorted(explained.anomaly.counterexample)[-len(printed) :], printed, strict=True)
-    )
+    found = dict(zip(sorted(explained.anomaly.proof.ops)[-len(printed) :], printed, strict=True))
     for i, row in found.items():
         assert (
             _to_ascii(format_route(calls[i])) in row
@@ -250,11 +254,13 @@ def test_explanations_use_the_terms_of_the_model(
     for explained in cases:
         anomaly = explained.anomaly
         legend = [
-            word for edge in anomaly.edges for word in (edge.label, get_edge_kind(edge.kind).title)
+            word
+            for edge in anomaly.proof.cycle
+            for word in (edge.reason, get_edge_kind(edge.kind).title)
         ]
         page = [
             refusal.reason
-            for attempt in anomaly.partial_linearizations
+            for attempt in anomaly.proof.list_exhibits(PartialLinearization)
             for refusal in attempt.illegal_next_ops
         ]
         message = "\n".join(
@@ -285,7 +291,7 @@ def test_a_failed_cas_does_not_make_a_counter_a_register() -> None:
     )
     assert (
         explained
-        and len(explained.anomaly.counterexample) == 2
+        and len(explained.anomaly.proof.ops) == 2
         and IRRELEVANT_RESPONSE_NOTE not in "".join(explained.text)
     )
 
@@ -299,7 +305,7 @@ def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
         )
         for anomaly in TransactionChecker().check(history, UnlimitedBudget()).anomalies[:1]:
             ops = history.ops
-            ends = [history.partner[index] for index, _ in anomaly.op_names]
+            ends = [history.partner[index] for index in anomaly.proof.ops]
             left = keep_responses(history, {i: ops[i] for i in ends if i >= 0})
             assert TransactionChecker().check(left, UnlimitedBudget()).verdict == Verdict.INVALID, (
                 anomaly.description
@@ -348,7 +354,7 @@ def test_workloads_cite_the_operations_they_counted(
 ) -> None:
     history = build_history(*(keyed_op(2 * i, 2 * i + 1, 0, *row) for i, row in enumerate(rows)))
     (anomaly,) = checker.check(history, UnlimitedBudget()).anomalies
-    assert len(anomaly.counterexample) == size and anomaly.description.endswith(message)
+    assert len(anomaly.proof.ops) == size and anomaly.description.endswith(message)
 
 
 def test_failed_operation_is_cited_as_a_response() -> None:
@@ -411,7 +417,7 @@ def test_result_that_looks_like_an_acknowledgment_is_cited_if_the_model_uses_it(
     ]
     explained = explain_history(MailboxModel(), History(ops))
     assert explained
-    (note,) = (note for note in explained.anomaly.notes if " returned " in note)
+    (note,) = (note for note in explained.anomaly.proof.notes if " returned " in note)
     assert re.fullmatch(f"collect .*process 1 returned {text}", note)
 
 
@@ -427,5 +433,5 @@ def test_history_that_is_too_long_to_recheck_still_gets_a_counterexample(
     ]
     explained = explain_history(MailboxModel(), History(ops))
     assert explained
-    assert explained.anomaly.counterexample == (0, 2)
-    assert "may also depend on the responses" in explained.anomaly.notes[-1]
+    assert explained.anomaly.proof.ops == (0, 2)
+    assert "may also depend on the responses" in explained.anomaly.proof.notes[-1]

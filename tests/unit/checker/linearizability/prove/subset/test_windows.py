@@ -14,7 +14,6 @@ from tests.unit.checker.linearizability.prove.subset.test_minimize import (
 )
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.interface import Anomaly
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.linearizability.prove.counterexample import Counterexample
 from weaklink.checker.linearizability.prove.irrelevant_ops import drop_irrelevant_ops
@@ -22,6 +21,7 @@ from weaklink.checker.linearizability.prove.start_states import HistoryCuts
 from weaklink.checker.linearizability.prove.subset.relaxed_search import RelaxedSearch
 from weaklink.checker.linearizability.prove.subset.windows import WindowedFinder
 from weaklink.checker.models.base import UNKNOWN
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
@@ -113,7 +113,7 @@ class NoisyHistory:
     def explain(self) -> Anomaly:
         result = LinearizabilityChecker(self.model).check(History(self.ops), UnlimitedBudget())
         (anomaly,) = result.anomalies
-        proof = anomaly.minimal_proof or anomaly
+        proof = anomaly.minimal_proof or anomaly.proof
         assert proof.verified and not proof.omitted_op_count and not proof.notes
         return anomaly
 
@@ -127,7 +127,7 @@ def test_alternating_reads_are_shown_with_their_writes(model_name: str, value_co
     history.record_background()
     writes = [history.record("write", value, "info") for value in (88, 99)]
     reads = [history.record("read", value) for value in (88, 99, 88)]
-    assert sorted(history.explain().counterexample) == writes + reads
+    assert sorted(history.explain().proof.ops) == writes + reads
 
 
 @pytest.mark.slow
@@ -136,5 +136,5 @@ def test_distant_read_that_consumed_a_timed_out_write_is_shown() -> None:
     expected = {history.record("write", 88, "info"), history.record("read", 88)}
     history.record_background()
     expected.add(history.record("read", 88))
-    (overwrite,) = expected.symmetric_difference(history.explain().counterexample)
+    (overwrite,) = expected.symmetric_difference(history.explain().proof.ops)
     assert history.ops[overwrite].f == "write"

@@ -1,0 +1,98 @@
+"""Exhibits: what a proof shows besides its operations and events."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import Nanos
+
+
+class ClientPeriod(Struct, frozen=True):
+    """A period in the life of a client that explains an anomaly, such as a pause.
+
+    Attributes:
+        process: The client's process.
+        start: The start, in nanoseconds.
+        end: The end, in nanoseconds.
+        label: What happened, such as "paused for 3.6 s".
+        is_pause: Whether the workload paused the client. Otherwise, the period is a symptom.
+    """
+
+    process: int
+    start: Nanos
+    end: Nanos
+    label: str
+    is_pause: bool = False
+
+
+class QuotedLogEntry(Struct, frozen=True):
+    """An entry of the servers' log on which a proof rests.
+
+    Attributes:
+        place: Where it is in the log, such as "entry 35, zxid 1:35".
+        text: What it says, such as "setData /a 5".
+        node: The server that holds it, or "" if it is from the log on which the servers agree.
+    """
+
+    place: str
+    text: str
+    node: str = ""
+
+    @property
+    def log_name(self) -> str:
+        """The name of its log, such as "log of n1"."""
+        return f"log of {self.node}" if self.node else "log"
+
+
+class LinearizationStep(Struct, frozen=True):
+    """One step of a linearization.
+
+    Attributes:
+        op: The invocation index of the operation.
+        before: A description of the model's state before the operation.
+        after: A description of the state after it.
+    """
+
+    op: int
+    before: str
+    after: str
+
+
+class IllegalNextOp(Struct, frozen=True):
+    """An operation that real time allows next in a linearization, but the model rejects.
+
+    Attributes:
+        op: The invocation index of the operation.
+        reason: The reason why the model rejects it.
+        position: The number of linearization steps that precede it.
+    """
+
+    op: int
+    reason: str
+    position: int
+
+
+class PartialLinearization(Struct, frozen=True):
+    """A legal sequence of operations that cannot be extended.
+
+    Attributes:
+        start: A description of the state before the first step.
+        steps: The linearized operations, in order.
+        illegal_next_ops: The operations that cannot follow. The first is the remaining operation
+            that returns earliest, which must therefore be linearized next. The last entries are
+            the earlier positions at which that operation was also rejected.
+        omitted_steps: The number of steps before `start` that are omitted.
+        assumed: Whether `start` is only one of the states that the object may have been in.
+        covers_full_prefix: Whether this covers all operations up to the violation, instead of only
+            the minimal counterexample.
+    """
+
+    start: str
+    steps: tuple[LinearizationStep, ...]
+    illegal_next_ops: tuple[IllegalNextOp, ...]
+    omitted_steps: int = 0
+    assumed: bool = False
+    covers_full_prefix: bool = False
+
+
+Exhibit = ClientPeriod | QuotedLogEntry | PartialLinearization
