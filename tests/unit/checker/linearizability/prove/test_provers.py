@@ -476,12 +476,12 @@ def test_concurrent_epoch_change_is_named() -> None:
         *role_event(0, "m1", "manager", 9),
     ]
     second = [*role_event(12_050, "n2", "head", 4), *role_event(12_051, "n3", "tail", 4)]
-    assert first_anomaly(stale_read_history(first)).description.endswith("had been acknowledged")
+    assert first_anomaly(stale_read_history(first)).message.endswith("had been acknowledged")
     assert first_anomaly(stale_read_history(first, second)).message.endswith(
         "; 262 ms after epoch 4 began (head n2, tail n3)"
     )
     partition = fault_op(12_271, "start-partition", **PARTITION)
-    assert first_anomaly(stale_read_history(first, second, partition)).description.endswith(
+    assert first_anomaly(stale_read_history(first, second, partition)).message.endswith(
         "; 40 ms after the start of partition [n1] | [n2 n3], "
         "262 ms after epoch 4 began (head n2, tail n3)"
     )
