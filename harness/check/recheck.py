@@ -16,13 +16,14 @@ from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.analysis.performance import RunPerformance
-from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.base.errors import ErrorInfo, PlanError
-from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
+from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.build.assembler import create_assembler
-from weaklink.harness.build.describe.plan_info import guess_driver_kind
+from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.build.plan_builder import PlanBuilder, raise_plan_errors
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.seeded_bugs import without_bug
@@ -31,16 +32,17 @@ from weaklink.harness.check.check_suite import LIMIT_HINTS, CheckSuite, note_omi
 from weaklink.harness.check.run_checks import checkers_for_partial_run
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import is_import_path
+from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import collect_evidence
-from weaklink.harness.results.outcomes import (
-    EVIDENCE_CHECK,
-    CheckOutcome,
-    compare_all_with_expected,
-)
-from weaklink.harness.results.run_directory import PLAN_FILE, StoredRun, load_run
+from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.outcomes import EVIDENCE_CHECK, compare_all_with_expected
+from weaklink.harness.results.replay_result import ReplayResult
+from weaklink.harness.results.repro_command import format_replay_command
+from weaklink.harness.results.run_directory import PLAN_FILE, RESULTS_FILE, StoredRun, load_run
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.systems import get_system_traits
@@ -56,65 +58,49 @@ _OPTIONAL_CHECKS = (
 )
 
 
-class RecheckedRun(Struct, frozen=True):
-    """A saved run with fresh results. `notes` describe the checks that could not be repeated.
+class _SavedFacts(Struct, frozen=True):
+    """The fields of results.json that no checker computes again."""
 
-    `budget` is what remains of the time limit, if there was one.
-    """
-
-    run: StoredRun
-    results: Mapping[str, CheckResult]
-    outcomes: Mapping[str, CheckOutcome]
-    notes: tuple[str, ...] = ()
-    budget: TimeBudget | None = None
-
-    @property
-    def exit_code(self) -> int:
-        """The exit code for the fresh results."""
-        return combine_exit_codes([outcome.exit_code for outcome in self.outcomes.values()])
-
-    @property
-    def driver(self) -> DriverKind:
-        """The driver of the run. For an unfinished run, it is inferred from the plan."""
-        saved = self.run.results.get("driver")
-        return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(self.run.plan)
-
-    @property
-    def performance(self) -> RunPerformance:
-        """The saved figures, which include what only the driver knew, or else empty ones."""
-        try:
-            return convert(self.run.results.get("evidence"), RunEvidence).performance
-        except ValidationError:
-            return RunPerformance()
-
-    def collect_evidence(self) -> tuple[RunEvidence, tuple[str, ...]]:
-        """Return the evidence, and a note if it is empty because the time limit was reached."""
-        plan = self.run.plan
-        node_kinds = get_system_traits(plan.system.name).node_kinds
-        collect = partial(collect_evidence, plan, self.run.history, self.outcomes, node_kinds)
-        try:
-            evidence = collect() if self.budget is None else run_within_limits(self.budget, collect)
-        except LimitExceeded as error:
-            return RunEvidence(), (describe_omission("the evidence", error.finding, *LIMIT_HINTS),)
-        return replace(evidence, performance=self.performance), ()
+    duration_s: float | None = None
+    notes: tuple[RunNote, ...] = ()
+    error: ErrorInfo | None = None
+    replay: ReplayResult | None = None
+    changed_settings: tuple[DatabaseSettings, ...] = ()
+    packages: tuple[InstalledPackage, ...] = ()
+    cell: Mapping[str, str] = {}
+    accepted_reason: str = ""
 
 
-def recheck_run(
-    run_dir: Path,
-    time_limit: Nanos | None = None,
-    *,
-    on_verdict: Callable[[RecheckedRun], None] | None = None,
-    accept_gaps: Sequence[str] = (),
-) -> RecheckedRun:
+def recheck_run(run_dir: Path, *, accept_gaps: Sequence[str] = ()) -> CheckedRun:
     """Check a saved history again, without running any user code named in its plan.
 
     Results that only the driver can give, such as `invariants`, are copied from results.json. If
-    the plan's checkers cannot be built, there are no results, and a note gives the reason.
+    the plan's checkers cannot be built, there are no results, and a warning gives the reason. Each
+    checker has the default time limit.
 
     Args:
         run_dir: The directory of the saved run.
-        time_limit: The CPU time limit for reading the run and for all checks together. None gives
-            each checker the default limit.
+        accept_gaps: The gaps to accept in addition to those that the plan accepts.
+
+    Raises:
+        UserError: If `run_dir` is not a readable run directory.
+    """
+    return _recheck(run_dir, load_run(run_dir), accept_gaps, budget=None, on_verdict=None)
+
+
+def recheck_with_evidence(
+    run_dir: Path,
+    time_limit: Nanos,
+    *,
+    on_verdict: Callable[[CheckedRun], None],
+    accept_gaps: Sequence[str] = (),
+) -> tuple[CheckedRun, RunEvidence]:
+    """Work like `recheck_run`, and also collect the evidence on which the verdicts rest.
+
+    Args:
+        run_dir: The directory of the saved run.
+        time_limit: The CPU time limit for reading the run, all checks and the evidence together.
+            If only the evidence exceeds it, that is empty, and a warning says so.
         on_verdict: Called as soon as all verdicts are known, before they are explained.
         accept_gaps: The gaps to accept in addition to those that the plan accepts.
 
@@ -122,18 +108,33 @@ def recheck_run(
         UserError: If `run_dir` is not a readable run directory.
         LimitExceeded: If reading the run takes longer than `time_limit`.
     """
-    if time_limit is None:
-        run = load_run(run_dir)
-        budget = None
-    else:
-        run, budget = load_within_limit(partial(load_run, run_dir), time_limit)
+    stored, budget = load_within_limit(partial(load_run, run_dir), time_limit)
+    run = _recheck(run_dir, stored, accept_gaps, budget, on_verdict)
+    if not run.outcomes:
+        return run, RunEvidence()
+    node_kinds = get_system_traits(run.plan.system.name).node_kinds
+    collect = partial(collect_evidence, run.plan, run.history, run.outcomes, node_kinds)
+    try:
+        evidence = run_within_limits(budget, collect)
+    except LimitExceeded as error:
+        omission = describe_omission("the evidence", error.finding, *LIMIT_HINTS)
+        return replace(run, warnings=(*run.warnings, omission)), RunEvidence()
+    return run, replace(evidence, performance=run.performance)
+
+
+def _recheck(
+    run_dir: Path,
+    run: StoredRun,
+    accept_gaps: Sequence[str],
+    budget: TimeBudget | None,
+    on_verdict: Callable[[CheckedRun], None] | None,
+) -> CheckedRun:
     run = run._replace(plan=replace(run.plan, accept_gaps=(*run.plan.accept_gaps, *accept_gaps)))
-    notes = _early_end_notes(run)
+    unchecked = _restore_run(run_dir, run)
     try:
         checkers = build_recheck_checkers(run.plan, run.history)
     except PlanError as error:
-        message = f"the checks cannot be repeated: {error.issues[0]}"
-        return RecheckedRun(run, {}, {}, (*notes, message))
+        return _with_results(unchecked, {}, f"the checks cannot be repeated: {error.issues[0]}")
     saved_results = run.results.get("results", {})
     checkers = _select_applicable_checkers(checkers, run)
     suite = CheckSuite(checkers, run.history, budget)
@@ -152,13 +153,61 @@ def recheck_run(
     version = read_plan_format(run_dir / PLAN_FILE)
     if on_verdict:
         results = suite.results | copied | _keep_saved_verdicts(suite.results, run, version)
-        on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
+        on_verdict(_with_results(unchecked, results))
     fresh = suite.explain()
     kept = _keep_saved_verdicts(fresh, run, version)
     results = fresh | copied | kept
-    notes += tuple(_describe_kept_verdict(name, fresh[name]) for name in kept)
-    notes += tuple(map(str, note_omissions(results)))
-    return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+    warnings = [_describe_kept_verdict(name, fresh[name]) for name in kept]
+    warnings += map(str, note_omissions(results))
+    return _with_results(unchecked, results, *warnings)
+
+
+def _restore_run(run_dir: Path, run: StoredRun) -> CheckedRun:
+    """Return what is known about a saved run before it is checked again."""
+    try:
+        saved = convert(run.results, _SavedFacts)
+    except ValidationError as error:
+        raise UserError(
+            f"{run_dir / RESULTS_FILE}: not a run's results: {error}",
+            code=ErrorCode.RESULTS_UNREADABLE,
+        ) from None
+    driver = run.results.get("driver")  # That of an unfinished run is inferred from the plan.
+    return CheckedRun(
+        run_dir,
+        run.plan,
+        run.history,
+        results={},
+        outcomes={},
+        system=describe_system(
+            run.plan, DriverKind(driver) if driver in list(DriverKind) else None
+        ),
+        duration_s=run.history.end_time / SECOND if saved.duration_s is None else saved.duration_s,
+        command=format_replay_command(run_dir),  # The saved command is untrusted input.
+        warnings=_warn_about_early_end(run, saved.error),
+        notes=saved.notes,
+        error=saved.error,
+        replay=saved.replay,
+        changed_settings=saved.changed_settings,
+        packages=saved.packages,
+        performance=_restore_performance(run),
+        cell=saved.cell,
+        accepted_reason=saved.accepted_reason,
+    )
+
+
+def _restore_performance(run: StoredRun) -> RunPerformance:
+    """Return the saved figures, which include what only the driver knew, or else empty ones."""
+    try:
+        return convert(run.results.get("evidence"), RunEvidence).performance
+    except ValidationError:
+        return RunPerformance()
+
+
+def _with_results(
+    run: CheckedRun, results: Mapping[str, CheckResult], *warnings: str
+) -> CheckedRun:
+    outcomes = compare_all_with_expected(results, run.plan)
+    return replace(run, results=results, outcomes=outcomes, warnings=(*run.warnings, *warnings))
 
 
 def _keep_saved_verdicts(
@@ -224,21 +273,14 @@ def _restore_result(saved: Mapping[str, Any]) -> CheckResult:
     )
 
 
-def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
-    """Return a note if a saved run was interrupted or ended with an error, and otherwise none."""
+def _warn_about_early_end(run: StoredRun, error: ErrorInfo | None) -> tuple[str, ...]:
+    """Return a warning if a saved run was interrupted or ended with an error."""
     if not run.results:
         end_time = format_duration(run.history.end_time)
         return (f"this run did not finish: only its history up to {end_time} was checked",)
-    error, _ = saved_error_and_notes(run)
     if error and run.results.get("exit_code") == EXIT_ERROR:
         return (": ".join(["this run ended with an error", *error.message.splitlines()[:1]]),)
     return ()
-
-
-def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
-    """Return the error that ended a saved run (or None), and the run's notes."""
-    error = convert(run.results.get("error"), ErrorInfo | None)
-    return error, convert(run.results.get("notes", ()), list[RunNote])
 
 
 def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:

@@ -36,7 +36,7 @@ from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.error_findings import error_to_finding
 from weaklink.harness.results.headlines import format_error_headline
 from weaklink.harness.results.repro_command import format_report_command
@@ -240,7 +240,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
 
     with suppress(Exception):  # The run's own error is reported either way.
         history = load_history(run_dir, {})
-        reported = ReportedRun(
+        reported = CheckedRun(
             run_dir,
             plan,
             history,

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from weaklink.harness.base.run_notes import RunNote
-    from weaklink.harness.report.reported_run import ReportedRun
+    from weaklink.harness.results.checked_run import CheckedRun
     from weaklink.harness.results.job_status import JobStatus
 
 
-def write_report(run: ReportedRun, *, plot_command: str = "") -> list[RunNote]:
+def write_report(run: CheckedRun, *, plot_command: str = "") -> list[RunNote]:
     """Write a run's page and plots into its directory.
 
     The files are report.html, timeline.svg, latency.svg and rate.svg. Each anomaly gets a plot in

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
-    from weaklink.harness.report.reported_run import ReportedRun
     from weaklink.harness.report.text.warnings import RenderErrorLog
+    from weaklink.harness.results.checked_run import CheckedRun
     from weaklink.harness.results.node_logs import LogLine
     from weaklink.harness.results.run_result import ResultSection
 
@@ -64,7 +64,7 @@ class ReportExtension:
         return ()
 
     def extend_report(
-        self, run: ReportedRun, additions: ReportAdditions, render_errors: RenderErrorLog
+        self, run: CheckedRun, additions: ReportAdditions, render_errors: RenderErrorLog
     ) -> None:
         """Add to `additions`, and write any files that they refer to."""
 

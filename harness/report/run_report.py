@@ -12,15 +12,15 @@ from weaklink.harness.report.anomaly_files import write_anomaly_plots
 from weaklink.harness.report.extensions import ReportAdditions, get_report_extension
 from weaklink.harness.report.fault_bands import list_background_bands
 from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.text.failure_report import MARKDOWN_FILE, write_failure_report
 from weaklink.harness.report.text.warnings import RenderErrorLog
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 _Plotter = Callable[[Path, History, Sequence[FaultInterval]], None]
 
 
-def write_report_files(run: ReportedRun, plot_command: str) -> list[RunNote]:
+def write_report_files(run: CheckedRun, plot_command: str) -> list[RunNote]:
     """Write each file of a run's report, even if an earlier one fails; see `write_report`."""
     errors = RenderErrorLog()
 
@@ -60,7 +60,7 @@ def write_report_files(run: ReportedRun, plot_command: str) -> list[RunNote]:
 
 
 def _plot_whole_run(
-    run: ReportedRun, faults: Sequence[FaultInterval], errors: RenderErrorLog
+    run: CheckedRun, faults: Sequence[FaultInterval], errors: RenderErrorLog
 ) -> list[tuple[str, Path]]:
     """Plot the timeline, the latencies and the rates, and return the name and path of each plot."""
     from weaklink.harness.report.plots import latency, rate, timeline

@@ -8,7 +8,7 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.reported_run import RecordingHint
+from weaklink.harness.results.checked_run import RecordingHint
 from weaklink.harness.results.repro_command import format_replay_command, format_report_command
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from msgspec import convert
+from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
 from weaklink.harness import report
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.build.describe.plan_info import describe_system
-from weaklink.harness.check.recheck import RecheckedRun, recheck_run, saved_error_and_notes
-from weaklink.harness.interfaces.server_settings import DatabaseSettings
-from weaklink.harness.machine.installer.spec import InstalledPackage
+from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
-from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.file_ownership import check_report_files
-from weaklink.harness.results.replay_result import ReplayResult
-from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import load_saved_plan, require_readable_format
 from weaklink.harness.run.recording_hint import find_recording_hint, is_safe_to_simulate
 
@@ -37,46 +32,20 @@ def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
     """
     require_readable_format(run_dir)
     _ensure_report_writable(run_dir)
-    rechecked = recheck_run(run_dir)
-    saved_results = rechecked.run.results
-    plan = rechecked.run.plan
-    error, saved_notes = saved_error_and_notes(rechecked.run)
+    run = recheck_run(run_dir)
     if at is not None:
-        _check_recording_time(rechecked, at)
+        _check_recording_time(run, at)
     recording_notes = []
     if at is not None or can_add_recording(run_dir):
         from weaklink.harness.run.sim_recording import record_saved_run
 
-        recording_notes = record_saved_run(
-            run_dir, rechecked.run, rechecked.results, rechecked.outcomes, at
-        )
-    reported = ReportedRun(
-        run_dir,
-        plan,
-        rechecked.run.history,
-        rechecked.results,
-        system=describe_system(plan, rechecked.driver),
-        outcomes=rechecked.outcomes,
-        duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
-        warning="; ".join(rechecked.notes),
-        notes=[*saved_notes, *recording_notes],
-        error=error,
-        replay=convert(saved_results.get("replay"), ReplayResult | None),
-        packages=convert(saved_results.get("packages", ()), tuple[InstalledPackage, ...]),
-        changed_settings=convert(
-            saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
-        ),
-        performance=rechecked.performance,
-        cell=convert(saved_results.get("cell", {}), dict[str, str]),
-        accepted_reason=str(saved_results.get("accepted_reason", "")),
-        # The saved command is untrusted input, so build a new one.
-        command=format_replay_command(run_dir),
-        recording_hint=find_recording_hint(
-            run_dir, plan, rechecked.driver, has_replay_failed=bool(recording_notes)
-        ),
+        recording_notes = record_saved_run(run, at)
+    hint = find_recording_hint(
+        run_dir, run.plan, run.system.driver, has_replay_failed=bool(recording_notes)
     )
-    notes = [*recording_notes, *report.write_report(reported)]
-    return list(dict.fromkeys((*rechecked.notes, *map(str, notes))))
+    run = replace(run, notes=(*run.notes, *recording_notes), recording_hint=hint)
+    notes = [*recording_notes, *report.write_report(run)]
+    return list(dict.fromkeys((*run.warnings, *map(str, notes))))
 
 
 def can_add_recording(run_dir: Path) -> bool:
@@ -89,13 +58,13 @@ def can_add_recording(run_dir: Path) -> bool:
         return False
 
 
-def _check_recording_time(rechecked: RecheckedRun, at: Nanos) -> None:
+def _check_recording_time(run: CheckedRun, at: Nanos) -> None:
     """Raise UserError unless a run can be recorded around the time `at`."""
-    if not is_safe_to_simulate(rechecked.run.plan):
+    if not is_safe_to_simulate(run.plan):
         raise UserError("--at needs a simulated run of a bundled system, without your own code")
-    if any(result.verdict == Verdict.INVALID for result in rechecked.results.values()):
+    if any(result.verdict == Verdict.INVALID for result in run.results.values()):
         raise UserError("--at would replace the recording that explains this run's violation")
-    end = rechecked.run.history.end_time
+    end = run.history.end_time
     if at > end:
         raise UserError(f"--at: the run ended at {format_duration(end)}")
 

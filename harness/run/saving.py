@@ -23,7 +23,7 @@ from weaklink.harness.interfaces.driver_kind import DriverCapabilities
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import choose_watched_focus
 from weaklink.harness.report.extensions import get_report_extension
-from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.job_status import stamp_run
 from weaklink.harness.results.repro_command import format_report_command
 from weaklink.harness.results.run_directory import (
@@ -215,7 +215,7 @@ def _render_report(
     `results` are the checkers' full results, and `outcome` is the run's summary.
     """
     try:
-        reported = ReportedRun(
+        reported = CheckedRun(
             run_dir,
             run.plan,
             run.history,

@@ -24,32 +24,25 @@ from weaklink.harness.interfaces.driver import DriverConfig, DriverStatus
 from weaklink.harness.recording.builder import save_recording
 from weaklink.harness.recording.focus import RecordingFocus, choose_focus, choose_watched_focus
 from weaklink.harness.recording.recorded_steps import ValueFormatter
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
-from weaklink.harness.results.run_directory import HISTORY_FILE, StoredRun, safe_read_bytes
+from weaklink.harness.results.run_directory import HISTORY_FILE, load_results, safe_read_bytes
 from weaklink.harness.run.driving import OpRecorder, build_test, run_and_record
 from weaklink.harness.run.recording_hint import is_safe_to_simulate
 
 
-def record_saved_run(
-    run_dir: Path,
-    saved: StoredRun,
-    results: Mapping[str, CheckResult],
-    outcomes: Mapping[str, CheckOutcome],
-    at: Nanos | None,
-) -> list[RunNote]:
+def record_saved_run(saved: CheckedRun, at: Nanos | None) -> list[RunNote]:
     """Simulate a saved run again, and save recording.json if that gives the saved history.
 
     Args:
-        run_dir: The run directory.
-        saved: Its contents. They are untrusted, so the plan must satisfy `is_safe_to_simulate`.
-        results: Each checker's result, by name.
-        outcomes: Each verdict, compared with the plan's expectation.
+        saved: The run. It is untrusted, so its plan must satisfy `is_safe_to_simulate`.
         at: The time to record if there is no violation. None selects an ordinary write.
 
     Returns:
         Notes about any problem.
     """
     assert is_safe_to_simulate(saved.plan)
+    run_dir = saved.directory
     mismatch = "simulating the plan again gave another history. Has Weaklink been upgraded?"
 
     def stop_if_longer(status: DriverStatus, ops: Sequence[Op]) -> None:
@@ -57,7 +50,7 @@ def record_saved_run(
             raise UserError(mismatch)
 
     def record() -> list[RunNote]:
-        if not saved.results:
+        if not load_results(run_dir):
             raise UserError("the run did not finish")
         test = build_test(build_plan(saved.plan, imports_plugins=False), None)
         run = run_and_record(saved.plan, test, None, stop_if_longer)
@@ -66,7 +59,7 @@ def record_saved_run(
             raise UserError(mismatch)
         requested = choose_watched_focus(run.history, at)
         return record_simulated_run(
-            run_dir, run, results, outcomes, requested, imports_plugins=False
+            run_dir, run, saved.results, saved.outcomes, requested, imports_plugins=False
         )
 
     try:

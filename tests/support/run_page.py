@@ -15,7 +15,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.page.page_data import PageData
 from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
-from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import compare_all_with_expected
 
 HOSTILE_TEXT = "</script><img src=x onerror=alert(1)>\"'<!--<script>\u2028 &amp; ü ∀"
@@ -29,7 +29,7 @@ def write_page(
     if isinstance(result, Anomaly):
         result = CheckResult(Verdict.INVALID, result.description, anomalies=(result,))
     results = {"linearizable": CheckResult(Verdict.VALID) if result is None else result}
-    run = ReportedRun(
+    run = CheckedRun(
         run_dir,
         PLAN,
         history,

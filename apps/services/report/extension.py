@@ -18,9 +18,9 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import ReportAdditions, ReportExtension
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.template_environment import create_jinja_env, create_markdown_env
 from weaklink.harness.report.text.warnings import RenderErrorLog
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.node_logs import read_all_logs
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import SEQUENCE_PLOT_FILE
@@ -38,7 +38,7 @@ class ApplicationReportExtension(ReportExtension):
             yield ObservedSteps(find_step_events(history.ops), find_undecoded_traffic(history.ops))
 
     def extend_report(
-        self, run: ReportedRun, additions: ReportAdditions, render_errors: RenderErrorLog
+        self, run: CheckedRun, additions: ReportAdditions, render_errors: RenderErrorLog
     ) -> None:
         plot_path = run.directory / SEQUENCE_PLOT_FILE
         for stale in (plot_path, plot_path.with_suffix(".png")):
@@ -65,7 +65,7 @@ class ApplicationReportExtension(ReportExtension):
                 additions.failure_logs = drop_startup_lines(read_all_logs(run.directory))
 
 
-def _find_sequence(run: ReportedRun, check: str) -> ItemSequence | None:
+def _find_sequence(run: CheckedRun, check: str) -> ItemSequence | None:
     """Follow the item that violates `check`, or else the request that a `step` fault hit."""
     from weaklink.apps.services.report.item_sequence import follow_affected_item, follow_step_fault
 

@@ -16,10 +16,10 @@ from weaklink.apps.sweep.session_spec import CaseRecord, find_scenario_records
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.extensions import PageTab, ReportAdditions
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.template_environment import create_jinja_env
 from weaklink.harness.report.text.markdown import format_code_block
 from weaklink.harness.report.text.warnings import RenderErrorLog
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.run_result import ResultSection
 
 TEMPLATES_DIR = Path(__file__).with_name("templates")
@@ -35,7 +35,7 @@ class SessionReportExtension(ApplicationReportExtension):
         yield ScenarioObservations(find_scenario_records(history.ops), has_command(plan))
 
     def extend_report(
-        self, run: ReportedRun, additions: ReportAdditions, render_errors: RenderErrorLog
+        self, run: CheckedRun, additions: ReportAdditions, render_errors: RenderErrorLog
     ) -> None:
         super().extend_report(run, additions, render_errors)
         additions.plan_comment = "The case and its references are in plan.yaml."

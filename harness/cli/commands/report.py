@@ -10,8 +10,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.build.describe.plan_info import system_name
-from weaklink.harness.check.recheck import RecheckedRun, recheck_run
+from weaklink.harness.check.recheck import recheck_with_evidence
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run
 from weaklink.harness.cli.layout import (
@@ -23,6 +22,7 @@ from weaklink.harness.cli.layout import (
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.publishing.reports import write_index
 from weaklink.harness.publishing.web_browser import start_browser
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.lookup import (
     find_results_directory,
     find_run_directory,
@@ -121,34 +121,35 @@ def check_saved_run(
     """
     run_dir = find_run_directory(name)
 
-    def serialize(checked: RecheckedRun, evidence: RunEvidence) -> dict[str, Any]:
-        plan = checked.run.plan
-        driver = checked.driver
+    def serialize(checked: CheckedRun, evidence: RunEvidence) -> dict[str, Any]:
+        plan = checked.plan
+        driver = checked.system.driver
         return serialize_run(plan, driver, run_dir, checked.outcomes, evidence, checked.exit_code)
 
-    def announce(verdicts: RecheckedRun) -> None:
+    def announce(verdicts: CheckedRun) -> None:
         if not verdicts.outcomes:
             return
         exit_code = verdicts.exit_code
         if not (as_json or (exit_code == EXIT_OK and is_quiet())):
-            details = [system_name(verdicts.run.plan)]
+            details = [verdicts.system.name]
             line = format_status_line(exit_code, str(run_dir), details)
             print_status_line(exit_code, line)
         on_verdict((exit_code, serialize(verdicts, RunEvidence())))
 
-    rechecked = recheck_run(run_dir, time_limit, on_verdict=announce, accept_gaps=accept_gaps)
+    rechecked, evidence = recheck_with_evidence(
+        run_dir, time_limit, on_verdict=announce, accept_gaps=accept_gaps
+    )
     if not rechecked.outcomes:
-        raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; check it with --model")
+        raise UserError(f"{run_dir}: {'; '.join(rechecked.warnings)}; check it with --model")
     exit_code = rechecked.exit_code
-    evidence, omissions = rechecked.collect_evidence()
     if as_json:
         echo_json(serialize(rechecked, evidence))
         return exit_code
     if exit_code == EXIT_OK and is_quiet():
         return exit_code
-    plan = rechecked.run.plan
+    plan = rechecked.plan
     lines = summary.format_checks(rechecked.outcomes, evidence)
-    lines += [f"Note: {note}" for note in (*rechecked.notes, *omissions)]
+    lines += [f"Note: {note}" for note in rechecked.warnings]
     lines += ["", *format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
     print_indented(lines)
     return exit_code

@@ -36,7 +36,6 @@ from weaklink.harness.report.page.anomaly_view import (
 )
 from weaklink.harness.report.page.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.page.page_data import build_page_data, encode_page_data
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import count_observations, index_calls, list_observations
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.text.coverage_table import is_number_column, list_coverage_cells
@@ -57,6 +56,7 @@ from weaklink.harness.report.text.verdicts import (
     summarize_verdicts,
 )
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.headlines import describe_outcome
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import safe_read_bytes, write_atomic
@@ -69,7 +69,7 @@ _SHRINK_MARKER = "<!--shrinking-->"  # On both sides of the link that `link_shru
 
 
 def write_run_page(
-    run: ReportedRun,
+    run: CheckedRun,
     additions: ReportAdditions,
     *,
     failure: FailureReport | None = None,
@@ -126,7 +126,7 @@ def write_run_page(
         "summary": verdict,
         "failure": failure,
         "shrink_link": _format_shrink_link(run.directory, failure.shrinking if failure else None),
-        "warning": sanitize_line(run.warning),
+        "warning": sanitize_line("; ".join(run.warnings)),
         "seeded_bugs": list(map(sanitize_line, describe_seeded_bugs(plan, run.system, outcomes))),
         "facts": [
             (label, additions.facts.get(label, value)) for label, value in _list_run_facts(run)
@@ -286,7 +286,7 @@ def _read_viewer_files(pattern: str) -> str:
     return "\n".join(path.read_text(encoding="utf-8") for path in sorted(VIEWER_DIR.glob(pattern)))
 
 
-def _list_run_facts(run: ReportedRun) -> list[tuple[str, str]]:
+def _list_run_facts(run: CheckedRun) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
     plan = run.plan
     history = run.history

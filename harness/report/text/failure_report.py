@@ -39,7 +39,6 @@ from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.proof_text import format_op_label
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import (
     find_related_observations,
     index_calls,
@@ -63,6 +62,7 @@ from weaklink.harness.report.text.stacks import ReportedStacks, select_stacks
 from weaklink.harness.report.text.warnings import describe_seeded_bugs, has_invariant_violation
 from weaklink.harness.results import attribution as blame
 from weaklink.harness.results.attribution import FailureAttribution
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
 from weaklink.harness.results.headlines import (
     capitalize_sentence,
@@ -198,7 +198,7 @@ class FailureReport(Struct, frozen=True):
     sections: dict[str, object] = {}  # In the file, each is a field; see `FAILURE_SECTIONS`.
 
 
-def write_failure_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport | None:
+def write_failure_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport | None:
     """Write and return the failure report of a run that had an unexpected verdict or an error.
 
     For any other run, delete an existing report. The plots must already have been written.
@@ -210,7 +210,7 @@ def write_failure_report(run: ReportedRun, additions: ReportAdditions) -> Failur
     return None
 
 
-def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport:
+def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
     plan = run.plan
     history = run.history
     outcomes = run.outcomes
@@ -243,7 +243,7 @@ def _build_report(run: ReportedRun, additions: ReportAdditions) -> FailureReport
     latest_faults = prior_faults[-MAX_FAULTS:]
 
     run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
-    remarks = [*filter(None, [run.warning]), *map(str, run.notes)]
+    remarks = [*run.warnings, *map(str, run.notes)]
     logs, dumps = separate_stack_dumps(read_all_logs(run.directory))
     if additions.failure_logs is not None:
         logs, _ = separate_stack_dumps(additions.failure_logs)
@@ -409,7 +409,7 @@ def _load_failure_recording(run_dir: Path, failures: Mapping[str, CheckOutcome])
 
 
 def _list_failure_fields(
-    run: ReportedRun, main_findings: Sequence[Finding]
+    run: CheckedRun, main_findings: Sequence[Finding]
 ) -> list[Mapping[str, Any]]:
     """Return the fields of the run's error, or of all its findings, with the main ones first."""
     if run.error:
@@ -419,7 +419,7 @@ def _list_failure_fields(
 
 
 def _explain_violation(
-    run: ReportedRun,
+    run: CheckedRun,
     check: str,
     anomaly: Anomaly | None,
     calls: Mapping[int, Call],

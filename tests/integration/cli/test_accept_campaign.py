@@ -18,7 +18,7 @@ import weaklink
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.cli.main import main
-from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.campaign_result import CampaignResult
@@ -216,7 +216,7 @@ def list_accepted_runs() -> list[str]:
 def reports(monkeypatch: pytest.MonkeyPatch) -> None:
     """Write a stand-in for each run's failure report."""
 
-    def write_report(run: ReportedRun, **_: Any) -> list[Any]:
+    def write_report(run: CheckedRun, **_: Any) -> list[Any]:
         (run.directory / "failure.md").touch()
         return []
 

@@ -27,7 +27,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
-from weaklink.harness.report.reported_run import ReportedRun
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.repro_command import (
     executable_name,
     format_replay_command,
@@ -139,7 +139,7 @@ def skip_rendering(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """Disable slow report rendering, and collect the run directories that it would render."""
     run_dirs: list[Path] = []
 
-    def fake_render(run: ReportedRun, **_: object) -> list[str]:
+    def fake_render(run: CheckedRun, **_: object) -> list[str]:
         run_dirs.append(run.directory)
         return []
 

@@ -66,7 +66,7 @@ def test_recheck_gives_the_saved_verdicts(name: str) -> None:
     verdicts = {check: outcome.verdict for check, outcome in rechecked.outcomes.items()}
     assert verdicts == {check: entry["verdict"] for check, entry in saved["results"].items()}
     assert rechecked.exit_code == saved["exit_code"]
-    assert not rechecked.notes
+    assert not rechecked.warnings
 
 
 @pytest.mark.parametrize("name", ["crash", "fuzz-fuzzed", "matrix", "zookeeper-lock"])

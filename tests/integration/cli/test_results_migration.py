@@ -80,7 +80,7 @@ def test_recheck_gives_the_saved_verdicts_and_signature(name: str) -> None:
     expected = (saved["signature"] or "").partition(": ")[2].removesuffix(f" [{name}]")
     assert signatures == ([expected] if expected else [])
     # All other verdicts were computed again.
-    noted = [re.findall("the rules of `(.*?)`", note) for note in rechecked.notes]
+    noted = [re.findall("the rules of `(.*?)`", note) for note in rechecked.warnings]
     assert noted == ([[CHANGED_RULES[name]]] if name in CHANGED_RULES else [])
 
 

@@ -60,7 +60,7 @@ def make_plan(fault: str = "", **keys: Any) -> Plan:
 def run_passing(plan: Plan) -> History:
     result = run_plan(plan, RunOptions(results_dir=Path("results")))
     assert result.exit_code == 0, result.summary
-    return recheck_run(result.directory).run.history
+    return recheck_run(result.directory).history
 
 
 def list_injections(plan: Plan) -> list[tuple[str, int, int]]:

@@ -31,9 +31,9 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.plots import anomaly as picture
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.verdicts import summarize_verdicts
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import CheckOutcome, compare_with_expected
 from weaklink.harness.results.run_directory import find_first_plot
 
@@ -65,7 +65,7 @@ def render_report(
         name: CheckOutcome(r.verdict, r.verdict, r.message, r.data) for name, r in results.items()
     }
     plan = changes.pop("plan", PLAN)
-    run = ReportedRun(
+    run = CheckedRun(
         directory,
         plan,
         history,

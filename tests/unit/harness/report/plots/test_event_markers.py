@@ -20,7 +20,6 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.page.run_page import _list_run_facts
 from weaklink.harness.report.plots import anomaly, timeline
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.swimlanes import (
     SESSION_MARK,
     WATCH_EVENT_MARK,
@@ -30,6 +29,7 @@ from weaklink.harness.report.swimlanes import (
     index_calls,
     list_observations,
 )
+from weaklink.harness.results.checked_run import CheckedRun
 
 
 def make_call(process: int, start: int, end: int, session: str) -> Call:
@@ -58,7 +58,7 @@ def test_marker_label_describes_the_event() -> None:
 
 def list_facts(plan: Plan, *events: Op) -> dict[str, str]:
     system = describe_system(plan, DriverKind.SIM)
-    run = ReportedRun(Path(), plan, History(list(events)), {}, {}, system, duration_s=0, command="")
+    run = CheckedRun(Path(), plan, History(list(events)), {}, {}, system, duration_s=0, command="")
     return dict(_list_run_facts(run))
 
 

@@ -28,13 +28,13 @@ from weaklink.harness.history.op import NEMESIS, Op, observation
 from weaklink.harness.plan.lookup import find_bundled_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report.extensions import ReportAdditions
-from weaklink.harness.report.reported_run import ReportedRun
 from weaklink.harness.report.text import failure_report
 from weaklink.harness.report.text.failure_report import (
     FailureReport,
     ReportedNodeState,
     ShrinkSummary,
 )
+from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import compare_with_expected
 from weaklink.harness.search.shrink.shrinker import describe_removals
 
@@ -65,7 +65,7 @@ def write_failure_report(
     }
     directory.mkdir(exist_ok=True)
     history = History([]) if history is None else history
-    run = ReportedRun(
+    run = CheckedRun(
         directory,
         plan,
         history,

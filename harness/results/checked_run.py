@@ -1,4 +1,4 @@
-"""The facts about a run from which its page and its failure report are rendered."""
+"""A run with its verdicts, from which reports are rendered."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from weaklink.checker.interface import CheckResult
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
@@ -32,7 +33,7 @@ class RecordingHint(Struct, frozen=True):
     accepts_time: bool = False
 
 
-class ReportedRun(Struct, frozen=True):
+class CheckedRun(Struct, frozen=True):
     """A run that has just ended, or a saved run that has been checked again.
 
     Attributes:
@@ -44,7 +45,7 @@ class ReportedRun(Struct, frozen=True):
         system: A description of the system under test.
         duration_s: The run's wall-clock duration in seconds.
         command: The command that reproduces the run.
-        warning: Text to show below the verdict.
+        warnings: Why the verdicts of a saved run may be incomplete. They appear below the verdict.
         notes: Notes to show with the checks.
         error: The error that ended the run, if any.
         replay: Whether the failure reproduced, if the run was replayed.
@@ -64,7 +65,7 @@ class ReportedRun(Struct, frozen=True):
     system: SystemInfo
     duration_s: float
     command: str
-    warning: str = ""
+    warnings: Sequence[str] = ()
     notes: Sequence[RunNote] = ()
     error: ErrorInfo | None = None
     replay: ReplayResult | None = None
@@ -74,6 +75,11 @@ class ReportedRun(Struct, frozen=True):
     recording_hint: RecordingHint | None = None
     cell: Mapping[str, str] = {}
     accepted_reason: str = ""
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code of the outcomes, whether or not the user has accepted them."""
+        return combine_exit_codes([outcome.exit_code for outcome in self.outcomes.values()])
 
     @property
     def ranked_results(self) -> dict[str, CheckResult]:
