@@ -15,8 +15,10 @@ from msgspec.structs import asdict
 from weaklink.checker.interface import Checker
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
-from weaklink.harness.build import components, validation
+from weaklink.harness.build import components
+from weaklink.harness.build.checker_validation import check_checkers
 from weaklink.harness.build.driver_providers import is_driver_installed
+from weaklink.harness.build.driver_validation import check_driver
 from weaklink.harness.build.host_faults import explain_unavailable_fault
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import check_fuzz_options
@@ -41,6 +43,8 @@ from weaklink.nemesis.targets import RELATIVE_TARGETS
 from weaklink.nemesis.validation.limits import may_destroy_data
 from weaklink.nemesis.validation.support import check_fault
 from weaklink.nemesis.validation.targets import TargetScope
+from weaklink.systems import get_system_traits
+from weaklink.workloads.validation import check_workload
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -195,8 +199,8 @@ class PlanBuilder:
                     self._errors, ("checkers", index), components.build_checker, name
                 ):
                     self._checkers[name] = checker
-        self._errors += validation.check_driver(plan, self.system)
-        self._errors += validation.check_checkers(
+        self._errors += check_driver(plan, self.system)
+        self._errors += check_checkers(
             plan, self._workload, self.system, declared, workload_builder.list_automatic_checks()
         )
 
@@ -230,7 +234,12 @@ class PlanBuilder:
             self._errors = [error for error in self._errors if error.path[:1] != ("workload",)]
             self._errors.append(unsupported)
         elif self._workload:
-            self._errors += validation.check_workload(plan, self._workload, self.system)
+            self._errors += check_workload(
+                plan,
+                self._workload,
+                self.system,
+                has_services=get_system_traits(plan.system.name).has_services,
+            )
 
     def _build_faults(self, system: System | None) -> None:
         """Construct and validate the plan's faults. `system` is None if it could not be built."""

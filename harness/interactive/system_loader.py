@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.build.driver_validation import check_driver
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.system_config import locate_errors
-from weaklink.harness.build.validation import check_driver
 from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
