@@ -60,16 +60,20 @@ def adapt_docstring(text: str) -> str:
 
 
 def find_returned_types() -> list[type]:
-    """Return the unexported classes that the public API returns, directly or indirectly."""
+    """Return the unexported classes that the public API returns, or whose fields it inherits."""
     exported = [getattr(weaklink, name) for name in weaklink.__all__]
     pending = list(exported)
     found = []
     while pending:
-        for function in find_public_functions(pending.pop()).values():
-            for cls in _find_classes_in_return_type(function):
-                if cls not in exported and cls not in found:
-                    found.append(cls)
-                    pending.append(cls)
+        value = pending.pop()
+        bases = getattr(value, "__bases__", ())
+        classes = [base for base in bases if getattr(base, "__struct_fields__", ())]
+        for function in find_public_functions(value).values():
+            classes += _find_classes_in_return_type(function)
+        for cls in classes:
+            if cls not in exported and cls not in found:
+                found.append(cls)
+                pending.append(cls)
     return sorted(found, key=lambda cls: cls.__name__)
 
 

@@ -47,7 +47,7 @@ from weaklink.harness.results.file_ownership import (
 )
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.replay_result import ReplayResult
-from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.run_result import RunObservations, RunResult
 
 T = TypeVar("T")
 
@@ -311,14 +311,7 @@ def save_provisional_results(run_dir: Path, result: RunResult) -> None:
 def serialize_result(result: RunResult) -> dict[str, Any]:
     """Convert a run's result to the JSON data of results.json, without in-memory fields."""
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
-    for name in (
-        "directory",
-        "trigger_hits",
-        "sections",
-        "fault_overlaps",
-        "recovery_times",
-        "file_kinds",
-    ):
+    for name in ("directory", *RunObservations.__struct_fields__):
         del fields[name]
     return {"format_version": FORMAT_VERSION, **fields}
 

@@ -38,8 +38,33 @@ class ResultSection(Struct, frozen=True):
 SectionT = TypeVar("SectionT", bound=ResultSection)
 
 
-class RunResult(Struct, frozen=True):
-    """The result of one run.
+class RunObservations(Struct, frozen=True, kw_only=True):
+    """What a search learns from a run, to choose its next runs. None of this is saved.
+
+    Attributes:
+        fault_overlaps: The pairs of kinds of fault that were active at the same time.
+        trigger_hits: The event, role and fault of each triggered injection.
+        file_kinds: The kinds of file that a live run stored and damaged.
+        recovery_times: How long the failovers and restarts of a live run took.
+        sections: What optional packages have added.
+    """
+
+    fault_overlaps: frozenset[FaultPair] = frozenset()
+    trigger_hits: frozenset[AimedFault] = frozenset()
+    file_kinds: FileKinds = FileKinds()
+    recovery_times: RecoveryTimes = RecoveryTimes()
+    sections: tuple[ResultSection, ...] = ()
+
+    def find_section(self, section_type: type[SectionT]) -> SectionT | None:
+        """Return the section of this type, or None if the result has none."""
+        for section in self.sections:
+            if isinstance(section, section_type):
+                return section
+        return None
+
+
+class RunResult(RunObservations, frozen=True):
+    """The result of one run. results.json has all the attributes below, except `directory`.
 
     Attributes:
         plan: The name of the plan.
@@ -61,11 +86,6 @@ class RunResult(Struct, frozen=True):
         notes: Warnings, such as about a plot that could not be rendered.
         error: The error that prevented the run from finishing, if any.
         stop_reason: Why the run was stopped early, or None.
-        fault_overlaps: The pairs of kinds of fault that were active at the same time.
-        file_kinds: The kinds of file that a live run stored and damaged. They are not saved.
-        recovery_times: How long the failovers and restarts of a live run took. It is not saved.
-        trigger_hits: The event, role and fault of each triggered injection. They are not saved.
-        sections: What optional packages have added. These are not saved.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
@@ -74,8 +94,7 @@ class RunResult(Struct, frozen=True):
         accepted_reason: Why this failed run does not fail `chaos` or `fuzz`, or "".
         cell: The value of each dimension, if the run was part of a matrix.
         time_use: Where the wall time went, if the run was live and had no error.
-        nearby_faults: The lines of a timeline of the main violation and the faults near it. They
-            are not saved.
+        nearby_faults: The lines of a timeline of the main violation and the faults near it.
     """
 
     plan: str
@@ -95,28 +114,16 @@ class RunResult(Struct, frozen=True):
     notes: tuple[RunNote, ...] = ()
     error: ErrorInfo | None = None
     stop_reason: str | None = None
-    fault_overlaps: frozenset[FaultPair] = frozenset()
-    trigger_hits: frozenset[AimedFault] = frozenset()
     assertion_coverage: Mapping[str, AssertionCoverage] = {}
     evidence: RunEvidence = field(default_factory=RunEvidence)
     replay: ReplayResult | None = None
     changed_settings: tuple[DatabaseSettings, ...] = ()
     packages: tuple[InstalledPackage, ...] = ()
-    sections: tuple[ResultSection, ...] = ()
     remedy: str = ""
     accepted_reason: str = ""
     cell: Mapping[str, str] = {}
     time_use: TimeUse | None = None
-    file_kinds: FileKinds = FileKinds()
-    recovery_times: RecoveryTimes = RecoveryTimes()
     nearby_faults: tuple[str, ...] = ()
-
-    def find_section(self, section_type: type[SectionT]) -> SectionT | None:
-        """Return the section of this type, or None if the result has none."""
-        for section in self.sections:
-            if isinstance(section, section_type):
-                return section
-        return None
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

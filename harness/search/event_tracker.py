@@ -8,7 +8,7 @@ from weaklink.harness.analysis.event_coverage import AimedFault, EventCoverage
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.run_result import RunObservations
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import candidate_triggers, parse_triggers
 
@@ -27,9 +27,9 @@ class EventTracker:
                     trigger for trigger in triggers if trigger.partition(" ")[2] != RARE
                 }
 
-    def add_run(self, base: Plan, result: RunResult) -> None:
+    def add_run(self, base: Plan, observations: RunObservations) -> None:
         """Record a run that was generated from `base`."""
-        self._hits[base.system.name] |= result.trigger_hits
+        self._hits[base.system.name] |= observations.trigger_hits
 
     def summarize(self) -> dict[str, EventCoverage]:
         """Return the coverage of each tracked system, by name."""
