@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import SupportsOwnHosts
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
 CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.

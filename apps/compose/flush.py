@@ -8,7 +8,7 @@ from urllib.parse import unquote, urlsplit
 
 from weaklink.harness.clients.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 _RETRY_DELAY_S = 0.02
 

@@ -69,10 +69,9 @@ from weaklink.harness.interfaces.external_settings import SimulationSupport
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.actions import (
     Backup,

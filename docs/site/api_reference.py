@@ -19,7 +19,10 @@ SECTIONS = {
     "Histories": ("harness.history", "harness.results"),
     "Models": ("checker.models",),
     "Checkers": ("checker", "checker.interface", "checker.proof.findings"),
-    "Adapters for external systems": ("harness.interfaces.external_",),
+    "Adapters for external systems": (
+        "harness.interfaces.external_",
+        "harness.interfaces.node_address",
+    ),
     "Faults": ("nemesis",),
     "Systems, clients and workloads": ("harness.interfaces", "harness.clients"),
     "Options, durations and errors": ("harness",),

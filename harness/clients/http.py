@@ -60,11 +60,8 @@ from weaklink.harness.clients.response import (
 )
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import Op, ok
-from weaklink.harness.interfaces.external_system import (
-    ExternalClient,
-    NodeAddress,
-    format_client_error,
-)
+from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
 
 RequestT = TypeVar("RequestT", bound=HttpRequest)

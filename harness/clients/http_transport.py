@@ -20,7 +20,7 @@ import httpx
 from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.clients.keepalive import connect_with_keepalive
 from weaklink.harness.clients.request_rendering import render_text
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 READ_CHUNK_BYTES = 1 << 16
 _X509_NO_CHECK_TIME = 0x200000  # From openssl/x509_vfy.h.

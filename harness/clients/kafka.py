@@ -32,7 +32,8 @@ from weaklink.harness.clients.request_rendering import format_text
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import Op, ok
 from weaklink.harness.interfaces.external_settings import ClientLibrary
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 KafkaSetting = bool | int | float | str
 

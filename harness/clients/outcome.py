@@ -29,11 +29,8 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import WeaklinkError, format_user_code_location
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import OK, Op, fail, info
-from weaklink.harness.interfaces.external_system import (
-    ExternalClient,
-    NodeAddress,
-    format_client_error,
-)
+from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 
 class DefiniteFailureError(Exception):

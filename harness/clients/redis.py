@@ -36,11 +36,8 @@ from weaklink.harness.clients.request_rendering import (
 from weaklink.harness.clients.response import ServiceResponse
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
-from weaklink.harness.interfaces.external_system import (
-    ExternalClient,
-    NodeAddress,
-    format_client_error,
-)
+from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 RedisCommand = Annotated[list[Any], Meta(min_length=1)]
 RedisTransaction = dict[Literal["r", "w", "append", "d"], RedisCommand]

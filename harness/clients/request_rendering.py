@@ -17,7 +17,7 @@ from weaklink.harness.base.json_path import BASE64_SUFFIX
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 T = TypeVar("T")
 

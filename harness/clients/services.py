@@ -10,7 +10,8 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 
 
 class CommandResult(Struct, frozen=True):

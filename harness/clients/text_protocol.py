@@ -35,11 +35,8 @@ from weaklink.harness.clients.request_rendering import (
 from weaklink.harness.clients.response import ServiceResponse
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import Op, info, ok
-from weaklink.harness.interfaces.external_system import (
-    ExternalClient,
-    NodeAddress,
-    format_client_error,
-)
+from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 LINE_BREAK = re.compile("\r?\n")
 

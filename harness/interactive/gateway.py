@@ -26,7 +26,7 @@ from weaklink.harness.interactive.protocol import (
     SessionReply,
     TunnelOpen,
 )
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 T = TypeVar("T")
 OPEN_FILES_PER_PORT = 3

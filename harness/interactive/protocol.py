@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 from weaklink.harness.plan.schema import Plan
 
 START_CALL_ID = 0  # The reply with this ID reports the start of the cluster.

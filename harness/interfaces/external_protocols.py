@@ -8,7 +8,7 @@ from typing import Any, Protocol, runtime_checkable
 from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.nemesis.actions import Role
 
 
@@ -275,21 +275,21 @@ class SupportsSetupTasks(Protocol):
         ...
 
 
-def node_url(system: ExternalSystem, node: NodeAddress) -> str:
+def node_url(system: object, node: NodeAddress) -> str:
     """Return a node's connection URL, or "address:port" if the adapter defines none."""
     return system.url(node) if isinstance(system, SupportsUrl) else node.endpoint("client")
 
 
-async def check_ready(system: ExternalSystem, node: NodeAddress) -> bool:
+async def check_ready(system: object, node: NodeAddress) -> bool:
     """Return whether a node passes the adapter's readiness check, or True if there is no check."""
     return await system.ready(node) if isinstance(system, SupportsReadiness) else True
 
 
-async def fetch_role(system: ExternalSystem, node: NodeAddress) -> Role | None:
+async def fetch_role(system: object, node: NodeAddress) -> Role | None:
     """Return a node's role, or None if the node or the adapter reports none."""
     return await system.role(node) if isinstance(system, SupportsRoles) else None
 
 
-async def fetch_state(system: ExternalSystem, node: NodeAddress) -> Any:
+async def fetch_state(system: object, node: NodeAddress) -> Any:
     """Return a node's state, or None if the node or the adapter reports none."""
     return await system.dump(node) if isinstance(system, SupportsStateDump) else None

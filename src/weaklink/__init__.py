@@ -54,7 +54,8 @@ _HOMES = {
     " SupportsRoles SupportsStartHook SupportsStateDump SupportsUrl SupportsVersion",
     "harness.interfaces.external_settings": "ClientLibrary ClientSettings ExternalCapabilities"
     " HostRequirement NodeSettings SimulationSupport",
-    "harness.interfaces.external_system": "ExternalClient ExternalSystem LaunchSpec NodeAddress",
+    "harness.interfaces.external_system": "ExternalClient ExternalSystem LaunchSpec",
+    "harness.interfaces.node_address": "NodeAddress",
     "checker.proof.findings": "Finding",
     "nemesis.tolerance": "FaultLimit",
     "nemesis.actions": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"

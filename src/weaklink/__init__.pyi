@@ -110,7 +110,6 @@ from weaklink.harness.interfaces.external_system import (
     ExternalClient as ExternalClient,
     ExternalSystem as ExternalSystem,
     LaunchSpec as LaunchSpec,
-    NodeAddress as NodeAddress,
 )
 from weaklink.harness.interfaces.guarantees import (
     Guarantee as Guarantee,
@@ -120,6 +119,7 @@ from weaklink.harness.interfaces.liveness import (
     ClusterHealth as ClusterHealth,
     LivenessRule as LivenessRule,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress as NodeAddress
 from weaklink.harness.interfaces.state_machine import (
     CancelTimer as CancelTimer,
     NodeStateMachine as NodeStateMachine,

@@ -20,8 +20,9 @@ from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.clients.connection_throttle import ConnectionThrottle
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import (
     DatabaseSettings,
     ServerSetting,

@@ -28,7 +28,7 @@ from weaklink.harness.clients.text_protocol import (
     TextRequest,
     check_text_requests,
 )
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.client import (
     SqlClientFactory,
     SqlClientOptions,

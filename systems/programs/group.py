@@ -29,10 +29,9 @@ from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import DEFAULT_SERVICE

@@ -28,7 +28,8 @@ from weaklink.harness.clients.request_rendering import (
 from weaklink.harness.clients.requests import CommandArgv
 from weaklink.harness.drivers.live.processes.child_env import start_command, wrap_with_packages
 from weaklink.harness.history.op import Op, ok
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.placeholders import render_argv
 
 MAX_LINE_BYTES = 1 << 26  # The maximum size of a response.

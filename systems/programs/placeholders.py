@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from weaklink.harness.clients.request_rendering import node_placeholders, render_text
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.external_system import NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 
 PlaceholderValues = Mapping[str, Any]
 

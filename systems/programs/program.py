@@ -70,10 +70,9 @@ from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.system import check_node
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.nemesis.actions import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role

@@ -42,7 +42,7 @@ from weaklink.harness.drivers.live.platforms.addresses import run_nft
 from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25

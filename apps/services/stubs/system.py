@@ -50,10 +50,9 @@ from weaklink.harness.interfaces.external_settings import ExternalCapabilities, 
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.system import node_names
 
 # Far from the `{unique}` values of operations, so that one kind of ID cannot pass for the other.

@@ -19,11 +19,8 @@ from weaklink.harness.base.options import OptionError, collect_errors, raise_err
 from weaklink.harness.clients.request_outcome import UNDECLARED
 from weaklink.harness.clients.requests import RequestKind
 from weaklink.harness.clients.services import MultiServiceSystem
-from weaklink.harness.interfaces.external_system import (
-    ClientProvider,
-    NodeAddresses,
-    ObservationCallback,
-)
+from weaklink.harness.interfaces.external_system import ClientProvider, ObservationCallback
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import PythonRuntime, UserCode

@@ -21,7 +21,7 @@ from weaklink.harness.clients.paging import find_next_url
 from weaklink.harness.clients.request_outcome import is_served_status
 from weaklink.harness.clients.requests import NextPage, ServiceRequest
 from weaklink.harness.clients.response import DeclaredOutcome, ServiceResponse, classify_response
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 REQUEST_TIMEOUT_S = 5.0
 NOT_FOUND_STATUSES = (404, 410)

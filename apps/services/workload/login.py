@@ -25,7 +25,7 @@ from weaklink.harness.clients.http_session import HttpSession
 from weaklink.harness.clients.outcome import DefiniteFailureError, describe_failure
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 from weaklink.harness.clients.services import MultiServiceSystem
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 LOGIN_TIMEOUT_S = 10.0  # Of one attempt, unless operations have a longer timeout.
 

@@ -43,11 +43,8 @@ from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail
 from weaklink.harness.interfaces.external_settings import ClientSettings
-from weaklink.harness.interfaces.external_system import (
-    ExternalClient,
-    NodeAddresses,
-    ObservationCallback,
-)
+from weaklink.harness.interfaces.external_system import ExternalClient, ObservationCallback
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 
 class RoutedOperations(NamedTuple):

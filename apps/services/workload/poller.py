@@ -45,7 +45,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import SMOKE_RESULT_F, Op, observation
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 if TYPE_CHECKING:
     from weaklink.apps.services.workload.users.runtime import PythonRuntime

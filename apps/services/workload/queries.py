@@ -53,7 +53,8 @@ from weaklink.harness.clients.response import (
 )
 from weaklink.harness.clients.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddresses, format_client_error
+from weaklink.harness.interfaces.external_system import format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddresses
 from weaklink.systems.databases.sql.client import IdleSqlSessions, SqlRequestExecutor
 from weaklink.systems.programs.request_validation import check_request
 from weaklink.systems.programs.service_connection import (

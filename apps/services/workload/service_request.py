@@ -48,7 +48,7 @@ from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.clients.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 from weaklink.systems.programs.request_validation import (
     RequestT,
     check_and_route_request,

@@ -21,7 +21,7 @@ from weaklink.harness.drivers.live.links.connections import SocketAddress
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DropLinks, ShapeLinks
 
 

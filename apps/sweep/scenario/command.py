@@ -37,7 +37,7 @@ from weaklink.harness.drivers.live.processes.child_env import (
     child_environment,
     locate_working_directory,
 )
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20

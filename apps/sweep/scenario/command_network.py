@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 1

@@ -29,7 +29,7 @@ from weaklink.apps.sweep.scenario.gate_exchange import (
 from weaklink.apps.sweep.scenario.gate_queue import HeldExchange, RequestQueue
 from weaklink.harness.drivers.live.links.connections import LOOPBACK
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS
 from weaklink.systems.programs.group import ServiceGroup
 

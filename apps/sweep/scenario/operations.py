@@ -26,7 +26,7 @@ from weaklink.harness.clients.http_session import TEMPLATE_OBSERVER
 from weaklink.harness.clients.outcome import complete_from_exception
 from weaklink.harness.clients.requests import HttpRequest
 from weaklink.harness.history.op import INFO, OK, Op, info, invoke
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 ABORTED = "aborted"  # The error code of an operation whose script was stopped.
 COMPLETION_TIMEOUT_S = 5.0  # For a client to process a response.

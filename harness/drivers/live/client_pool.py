@@ -39,7 +39,6 @@ from weaklink.harness.interfaces.driver import ClientFactory, DriverConfig, Invo
 from weaklink.harness.interfaces.external_system import (
     ClientProvider,
     ExternalClient,
-    NodeAddresses,
     format_client_error,
 )
 from weaklink.harness.interfaces.gateway_client import (
@@ -49,6 +48,7 @@ from weaklink.harness.interfaces.gateway_client import (
     GatewayResponse,
     GatewayStarted,
 )
+from weaklink.harness.interfaces.node_address import NodeAddresses
 from weaklink.harness.interfaces.state_machine import (
     ASKED_TAIL,
     CancelTimer,

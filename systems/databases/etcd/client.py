@@ -63,7 +63,8 @@ from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.harness.importers import etcd_report as report
-from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
+from weaklink.harness.interfaces.external_system import format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.etcd import spellings as forms
 from weaklink.systems.databases.etcd.gateway import (
     EtcdServerError,

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import json
 
 from weaklink.harness.clients.http_transport import NodeHttpConnection
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 Message = dict[str, Any]  # A request or a response, or a part of one.
 MAX_LINE_BYTES = 1 << 26

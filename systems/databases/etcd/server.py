@@ -29,11 +29,10 @@ from weaklink.harness.interfaces.external_settings import (
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import BULK_LOAD, Feature
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.etcd.client import READ_OPERATIONS, EtcdClient

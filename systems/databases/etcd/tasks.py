@@ -15,8 +15,8 @@ from msgspec import json
 
 from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.importers.etcd_report import COMPACTED_ERROR
-from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.etcd.gateway import (
     EtcdServerError,
     Message,

@@ -17,7 +17,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 Document = dict[str, Any]
 DATABASE = "weaklink"

@@ -27,7 +27,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.mongodb.admin import DATABASE, Document, ServerCode
 from weaklink.systems.databases.mongodb.operations import MongoOperations
 from weaklink.systems.databases.mongodb.options import MongoOptions, MongoWriteConcern

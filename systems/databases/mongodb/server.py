@@ -40,11 +40,10 @@ from weaklink.harness.interfaces.external_settings import (
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.harness.interfaces.system import node_names
 from weaklink.nemesis.actions import Role

@@ -13,8 +13,8 @@ from random import Random
 
 from msgspec import Struct
 
-from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.mongodb import admin
 from weaklink.systems.databases.mongodb.admin import (
     DATABASE,

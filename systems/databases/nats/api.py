@@ -15,7 +15,7 @@ from msgspec import json
 
 from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 STREAM_NAME = "weaklink"  # The stream of the workload.
 OTHER_STREAM_NAME = "other"  # The stream that the task `fill-stream` creates.

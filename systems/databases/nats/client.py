@@ -33,7 +33,8 @@ from weaklink.harness.clients.outcome import DefiniteFailureError
 from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
+from weaklink.harness.interfaces.external_system import format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.nats.api import (
     STREAM_NAME,
     WRONG_LAST_SEQUENCE,

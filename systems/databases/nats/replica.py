@@ -10,7 +10,7 @@ from uuid import uuid4
 from msgspec import json
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.nats.api import STREAM_NAME, fetch_local_streams, to_node
 from weaklink.systems.databases.nats.spellings import SCAN_CONSUMERS
 

@@ -19,8 +19,8 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.nats.api import (
     ADMIN_CONNECTION,
     ADMIN_TIMEOUT_S,

@@ -28,8 +28,9 @@ from msgspec.structs import replace
 from weaklink.harness.clients.connection_throttle import ConnectionThrottle
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
+from weaklink.harness.interfaces.external_system import format_client_error
 from weaklink.harness.interfaces.features import Spelling
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 CLOSE_TIMEOUT_S = 0.5  # Short, because the broker may be unreachable.

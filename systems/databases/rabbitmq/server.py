@@ -38,11 +38,10 @@ from weaklink.harness.interfaces.external_settings import (
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.rabbitmq.client import (
     DEAD_LETTERING,

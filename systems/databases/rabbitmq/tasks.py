@@ -12,8 +12,8 @@ from typing import Any
 
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQBrokers, close_connection
 from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
 

@@ -32,7 +32,8 @@ from weaklink.harness.clients.redis_errors import find_rejection_tag
 from weaklink.harness.clients.stored_values import decode_register_or_list
 from weaklink.harness.history.op import FAIL, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.interfaces.external_system import NodeAddress, format_client_error
+from weaklink.harness.interfaces.external_system import format_client_error
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.redis.connection import (
     Command,
     execute,

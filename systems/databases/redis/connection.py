@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 Command = Sequence[Any]
 

@@ -24,8 +24,8 @@ from itertools import chain
 from random import Random
 from typing import Any, NamedTuple
 
-from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.redis.connection import (
     Command,
     RedisAdminError,

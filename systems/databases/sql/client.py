@@ -54,7 +54,8 @@ from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.external_settings import ClientLibrary
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.spellings import SpellingChooser, find_invalid_spellings
 from weaklink.systems.databases.sql.mysql import client as mysql
 from weaklink.systems.databases.sql.operations import (

@@ -27,8 +27,9 @@ from weaklink.harness.clients.request_rendering import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
 from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.databases.server import OBJECTS, BuiltInDatabase, make_settings

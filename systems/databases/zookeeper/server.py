@@ -22,11 +22,10 @@ from weaklink.harness.interfaces.external_settings import (
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import ADD_NODE, Role
 from weaklink.systems.databases.server import BuiltInDatabase, format_section, make_settings

@@ -36,7 +36,7 @@ from weaklink.harness.interfaces.external_settings import (
     HostRequirement,
     NodeSettings,
 )
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.gateway_client import (
     GatewayCancel,
     GatewayClient,
@@ -45,6 +45,7 @@ from weaklink.harness.interfaces.gateway_client import (
     GatewayResponse,
     GatewayStarted,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.state_machine import (
     CancelTimer,
     CompleteOp,

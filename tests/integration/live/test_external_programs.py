@@ -24,7 +24,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.platforms import backend_selection
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.nemesis.actions import DropLinks, HealLinks, KillNode, StartNode
 

@@ -9,13 +9,13 @@ from typing import Any
 from weaklink.harness.drivers.live.client_pool import ExternalClientGateway
 from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.harness.interfaces.external_settings import ClientSettings
-from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.harness.interfaces.gateway_client import (
     GatewayCancel,
     GatewayRequest,
     GatewayResponse,
     GatewayStarted,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.etcd.server import EtcdSystem
 
 ADDRESSES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}

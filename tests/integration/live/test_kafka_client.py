@@ -17,7 +17,8 @@ from tests.support.kafka_broker import NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.clients.kafka import KafkaClientOptions
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.client_config import ClientOptions, make_client_factory
 
 pytest.importorskip("confluent_kafka")

@@ -19,7 +19,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
     query_listening_ports,
     read_listening_ports,
 )
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 pytestmark = [
     pytest.mark.linux,

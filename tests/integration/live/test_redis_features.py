@@ -22,7 +22,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.history.op import SPELLINGS_REPORT, Op, invoke
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.machine.installer.installation import Installation
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec
 from weaklink.systems.databases.redis.client import PrimaryFinder

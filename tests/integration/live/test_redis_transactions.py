@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.redis.client import RedisSentinelClient
 from weaklink.systems.databases.redis.server import RedisSystem
 from weaklink.systems.programs.client_config import ClientOptions, make_client_factory

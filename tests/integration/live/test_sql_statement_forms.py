@@ -13,7 +13,8 @@ import pytest
 from tests.support.live.sql_servers import start_mariadb, start_postgres
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.history.op import OK, invoke
-from weaklink.harness.interfaces.external_system import ExternalClient, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalClient
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.client import SqlClientFactory, SqlClientOptions
 from weaklink.systems.databases.sql.options import SqlIsolation
 

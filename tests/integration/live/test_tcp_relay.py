@@ -21,7 +21,7 @@ from weaklink.harness.drivers.live.links import peer_identity
 from weaklink.harness.drivers.live.links.nftables_fabric import NftablesFabric, ShapingSupport
 from weaklink.harness.drivers.live.links.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DropLinks, HealLinks, ShapeLinks
 
 LOCALHOST = "127.0.0.1"

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.verdicts.matrix.store_adapter import Store
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

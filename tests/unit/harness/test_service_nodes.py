@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.zookeeper.server import _server_id
 
 

@@ -57,7 +57,7 @@ from weaklink.harness.clients.request_codes import SUSPECTED_ERROR
 from weaklink.harness.clients.request_outcome import RequestOutcome
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.history.history import Call
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 T = TypeVar("T")
 MIN_EVALUATION_TIMEOUT_S = 60.0  # A function may send one request for each operation.

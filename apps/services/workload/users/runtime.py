@@ -21,11 +21,8 @@ from weaklink.harness.clients.request_outcome import HttpDeclarations
 from weaklink.harness.clients.services import MultiServiceSystem
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import node_url
-from weaklink.harness.interfaces.external_system import (
-    ExternalClient,
-    NodeAddresses,
-    ObservationCallback,
-)
+from weaklink.harness.interfaces.external_system import ExternalClient, ObservationCallback
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 
 class UserCode(Struct, frozen=True):

@@ -28,7 +28,7 @@ from weaklink.apps.sweep.scenario.stores.tables import (
     name_columns,
     quote_identifier,
 )
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.mysql.client import MySqlSession
 from weaklink.systems.databases.sql.session import SqlStatementError
 

@@ -23,7 +23,7 @@ from weaklink.apps.sweep.scenario.stores.tables import (
 from weaklink.harness.base.secret_names import is_secret_field
 from weaklink.harness.clients.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 _VERSION_FIELDS = re.compile(
     r"(?m)^(?:run_id|rdb_changes_since_last_save|rdb_last_save_time|rdb_saves|expired_\w*keys"

@@ -35,7 +35,7 @@ from weaklink import plugin
 from weaklink.apps.compose.container_spec import ContainerProject, ContainerSpec, NetworkIdentity
 from weaklink.harness.base.durations import MS
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DropLinks, FillDisk, HealLinks, ShapeLinks
 
 PORT = 7000

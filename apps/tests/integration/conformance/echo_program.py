@@ -23,10 +23,9 @@ from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     ExternalSystem,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.system import node_names
 
 NODE_SCRIPT = Path(__file__).with_name("echo_node.py")

@@ -15,7 +15,7 @@ from apps.tests.support.conversations import Transcript, decoding_proxy
 from tests.support.live.sql_servers import wait_until
 from weaklink.apps.intercept.protocols.decoder import Request
 from weaklink.harness.drivers.live.platforms.port_reservation import find_free_ports
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.mongodb.server import MongoSystem
 
 pytestmark = [

@@ -17,7 +17,7 @@ from weaklink.apps.sweep.scenario.stores.discovery import StoreInventory, create
 from weaklink.apps.sweep.scenario.stores.ignored import IgnoreRules
 from weaklink.apps.sweep.scenario.stores.observer import SKIPPED_SEQUENCE_VALUES, StoreObserver
 from weaklink.apps.sweep.scenario.stores.tables import MAX_TABLE_ROWS, TableId
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.mysql.client import MySqlSession
 from weaklink.systems.databases.sql.postgres.client import PostgresSession
 

@@ -18,7 +18,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from weaklink.harness.drivers.live.links.connections import SocketAddress as Address
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 PortMap = Mapping[int, Address]  # The destination of each loopback port of another node.
 

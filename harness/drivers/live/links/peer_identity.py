@@ -30,7 +30,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
     read_tcp_table,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddresses
 
 MARK_ENV_VAR = "WEAKLINK_MARK"  # Read by native/reuseport.c.
 HARNESS_MARK, *NODE_MARKS = range(4, 256, 4)  # The upper six bits of the type-of-service byte.

@@ -38,7 +38,7 @@ from weaklink.harness.drivers.live.links.tcp_relay import (
     TcpRelay,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, ShapeLinks
 from weaklink.nemesis.runtime.tcp_settings import (
     FIRST_TIMEOUT,

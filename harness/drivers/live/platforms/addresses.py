@@ -27,7 +27,8 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.nemesis.actions import CLIENTS, DirectedLink
 
 

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 PORT_RANGE = range(20_000, 30_000)  # Below the kernel's ephemeral port range.
 IN_USE = "in use"

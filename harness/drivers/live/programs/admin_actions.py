@@ -23,12 +23,8 @@ from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.external_protocols import SupportsBackup, SupportsVersion
-from weaklink.harness.interfaces.external_system import (
-    ExternalSystem,
-    LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
-)
+from weaklink.harness.interfaces.external_system import ExternalSystem, LaunchSpec
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import Backup, RestoreBackup, StartCommand
 

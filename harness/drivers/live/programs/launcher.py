@@ -35,7 +35,8 @@ from weaklink.harness.drivers.live.programs.admin_actions import (
 from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import ExternalSystem, LaunchSpec, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalSystem, LaunchSpec
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DISK_FAILING, DISK_FULL
 from weaklink.nemesis.runtime.actions import NodeFaults
 

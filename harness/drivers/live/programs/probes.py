@@ -18,7 +18,8 @@ from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
 from weaklink.harness.drivers.live.platforms.host import SupportsHealthCheck
 from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.interfaces.external_protocols import check_ready, fetch_role
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import Role
 from weaklink.nemesis.runtime.actions import RoleTracker
 

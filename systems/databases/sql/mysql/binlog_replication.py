@@ -18,11 +18,10 @@ from weaklink.harness.interfaces.external_settings import HostRequirement, NodeS
 from weaklink.harness.interfaces.external_system import (
     ExternalClient,
     LaunchSpec,
-    NodeAddress,
-    NodeAddresses,
     ObservationCallback,
 )
 from weaklink.harness.interfaces.features import Feature
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
 from weaklink.systems.databases.server import ServerPackage, format_section, make_settings

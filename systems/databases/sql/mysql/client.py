@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from msgspec import json
 
 from weaklink.harness.interfaces.external_settings import ClientLibrary
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.session import (
     CONNECT_TIMEOUT_S,
     INVALID_STATEMENT,

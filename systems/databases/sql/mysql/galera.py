@@ -30,8 +30,9 @@ from weaklink.harness.interfaces.external_settings import (
     HostRequirement,
     NodeSettings,
 )
-from weaklink.harness.interfaces.external_system import LaunchSpec, NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.external_system import LaunchSpec
 from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.server import format_section, make_settings
 from weaklink.systems.databases.sql.mysql.guarantees import declare_galera

@@ -11,11 +11,8 @@ from typing import Any
 from tests.integration.verdicts.matrix import store_server
 from weaklink import ExternalSystem, LaunchSpec, fail, info, ok
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.external_system import (
-    NodeAddress,
-    NodeAddresses,
-    ObservationCallback,
-)
+from weaklink.harness.interfaces.external_system import ObservationCallback
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 
 ATTEMPT_TIMEOUT_S = 0.5
 

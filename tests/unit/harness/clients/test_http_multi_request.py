@@ -13,7 +13,7 @@ import pytest
 from tests.support.builders.programs import make_program
 from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 CannedResponse = tuple[int, str, Any]  # status, Location, JSON
 

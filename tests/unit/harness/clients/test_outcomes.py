@@ -21,7 +21,7 @@ from weaklink.harness.clients.outcome import ClassifyingClient
 from weaklink.harness.clients.served import classify_outcome, identify_error
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke, ok
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.client_config import make_client_factory
 
 READ = invoke("read", process=0, key=1)

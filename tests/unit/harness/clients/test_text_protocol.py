@@ -11,7 +11,7 @@ import pytest
 from tests.support.builders.programs import client_options, make_program, option_errors
 from weaklink.harness.clients.text_protocol import TextRequest
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.client_config import make_client_factory
 
 CACHE_PROTOCOL = {

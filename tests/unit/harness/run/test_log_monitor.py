@@ -17,7 +17,7 @@ from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.interfaces.driver import SystemSpec
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.plan.schema import LogRules, dump_plan
 from weaklink.harness.run.log_monitor import MAX_REREAD_BYTES, LogMonitor, find_forbidden_lines
 from weaklink.harness.run.options import Retention, RunOptions

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.etcd.client import EtcdClient
 from weaklink.systems.databases.etcd.server import EtcdSystem

@@ -11,7 +11,8 @@ from weaklink.harness.base.options import OptionCode, OptionErrors, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.build import components
 from weaklink.harness.interfaces.driver import SystemSpec
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.systems import EXTERNAL_SYSTEMS
 

@@ -11,7 +11,7 @@ import pytest
 
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.etcd.client import EtcdClient
 from weaklink.systems.databases.etcd.options import EtcdOptions
 from weaklink.systems.databases.etcd.server import EtcdSystem

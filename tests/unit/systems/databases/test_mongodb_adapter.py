@@ -16,7 +16,7 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import REMOVE_NODE, TRANSFER

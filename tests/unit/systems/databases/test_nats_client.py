@@ -15,7 +15,7 @@ import uvloop
 from msgspec import json
 
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.nats.api import connect
 from weaklink.systems.databases.nats.client import (
     EXPECTED_SEQUENCE,

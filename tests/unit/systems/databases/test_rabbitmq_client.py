@@ -10,7 +10,7 @@ import pytest
 
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.rabbitmq import client as rabbitmq_client
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQClient, pad_body
 from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions

@@ -10,7 +10,8 @@ import pytest
 from weaklink.harness.base.options import OptionCode, OptionErrors
 from weaklink.harness.build.components import build_system
 from weaklink.harness.interfaces.driver import SystemSpec
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.server_settings import ReportsSettings, SettingReason
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.systems import EXTERNAL_SYSTEMS

@@ -11,7 +11,7 @@ from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.programs.service_options import (

@@ -22,7 +22,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.clients.http_transport import NodeHttpConnection
 from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
 from weaklink.harness.history.op import invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import Role
 from weaklink.systems.programs.client_config import ClientOptions, make_client_factory
 from weaklink.systems.programs.program import ProgramSystem

@@ -28,7 +28,7 @@ from weaklink.harness.clients.outcome import DefiniteFailureError
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.clients.services import RequestTarget
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.commands import capture_command
 
 TARGET = RequestTarget(NodeAddress("n1", "127.0.0.1", {"client": 1}), "", capture_command)

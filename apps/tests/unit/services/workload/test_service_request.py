@@ -31,7 +31,7 @@ from weaklink.harness.base.options import convert_options, raise_errors
 from weaklink.harness.clients.requests import ServiceRequest
 from weaklink.harness.clients.services import RequestTarget
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.client import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.systems.databases.sql.session import SqlColumn, SqlStatementError
 from weaklink.systems.programs.commands import capture_command

@@ -16,7 +16,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 
 
 class LocalNetwork(ExternalNetwork):

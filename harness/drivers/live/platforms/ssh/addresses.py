@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
 from weaklink.harness.drivers.live.platforms.host import RemoteHost, get_public_address
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.external_system import NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.nemesis.actions import CLIENTS
 
 

@@ -13,7 +13,8 @@ from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_built_plan, load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.interfaces.external_system import ExternalSystem, NodeAddress
+from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.search.failures import is_covered_by

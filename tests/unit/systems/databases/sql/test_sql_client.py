@@ -12,7 +12,7 @@ from tests.support.builders.programs import make_program, option_errors
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionCode, convert_options
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.client import (
     DRIVERS_BY_SCHEME,
     POSTGRES_DRIVER,

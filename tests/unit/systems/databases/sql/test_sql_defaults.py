@@ -8,7 +8,7 @@ from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.build.components import create_workload
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.plan.parser import PlanDraft
 from weaklink.systems.databases.sql.mysql.binlog_replication import MySqlSystem
 

@@ -16,7 +16,7 @@ from weaklink.checker.transactions import TransactionChecker
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.client import (
     DRIVERS_BY_SCHEME,
     POSTGRES_DRIVER,

@@ -13,7 +13,7 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.clients.declarations import OutcomeDeclarations
 from weaklink.harness.clients.served import Outcome, classify_outcome, is_outage_error
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.sql.client import PlanStatements
 from weaklink.systems.databases.sql.mysql import client as mysql, galera
 from weaklink.systems.databases.sql.mysql.options import MariaDbOptions

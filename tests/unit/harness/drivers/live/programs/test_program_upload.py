@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.builders.programs import make_program
 from weaklink.harness.drivers.live.programs.program_upload import UploadSelection
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.program import ProgramSystem
 
 FILES = (
