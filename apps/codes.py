@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from weaklink.checker.proof.findings import BaseFindingCode
+from weaklink.checker.proof.rules import BaseFindingCode, Rule
 from weaklink.harness.base.package_codes import PackageCodes
 
 
@@ -15,36 +15,180 @@ class AppFindingCode(BaseFindingCode):
     """Identifies a finding of an application's checks, like the harness's `FindingCode`."""
 
     # Recovery and sweeps
-    RECOVERED_PARTLY = "recovered-partly"
-    HANG_WITHOUT_LIMIT = "hang-without-limit"
-    EFFECTS_DIFFER = "effects-differ", "request", "outcome"
-    SCENARIO_NOT_RECOVERED = "scenario-not-recovered", "request"
-    CASE_NOT_COMPLETED = "case-not-completed"
+    RECOVERED_PARTLY = Rule(
+        "recovered-partly",
+        meaning="Errors that began with a fault continued after the plan's `recovery_time`.",
+        label="lasting errors",
+    )
+    HANG_WITHOUT_LIMIT = Rule(
+        "hang-without-limit",
+        meaning=(
+            "The system had not resumed work after a [lasting fault](sweep.md#lasting-faults), but "
+            "may only be waiting for a long timeout. Set `recovery_time`, or the property's "
+            "`within`, to get a verdict."
+        ),
+    )
+    EFFECTS_DIFFER = Rule(
+        "effects-differ",
+        identifying_fields=("request", "outcome"),
+        meaning=(
+            "A fault made a request have [other effects](effects.md#outcomes) than it normally has."
+        ),
+    )
+    SCENARIO_NOT_RECOVERED = Rule(
+        "scenario-not-recovered",
+        identifying_fields=("request",),
+        meaning=(
+            "After a [sweep](sweep.md) injected a fault, its retry or its later test requests did "
+            "not succeed within the plan's `recovery_time`."
+        ),
+    )
+    CASE_NOT_COMPLETED = Rule(
+        "case-not-completed",
+        meaning="A sweep could not inject a fault, or could not observe its result.",
+    )
 
-    # Properties and operations
-    PROPERTY_ITEMS_MISSING = "property-items-missing"
-    PROPERTY_ITEMS_DUPLICATED = "property-items-duplicated"
-    PROPERTY_REJECTED_APPLIED = "property-rejected-applied"
-    PROPERTY_ITEMS_INVENTED = "property-items-invented"
-    PROPERTY_NOT_EMPTY = "property-not-empty"
-    PROPERTY_EMPTY = "property-empty"
-    PROPERTY_WRONG_VALUE = "property-wrong-value", "found"
-    PROPERTY_WRONG_COUNT = "property-wrong-count"
-    PROPERTY_FUNCTION_FAILED = "property-function-failed", "message"
-    OPERATION_ASSERTION_FAILED = "operation-assertion-failed", "operation"
-    OPERATION_EXCEPTION_UNEXPLAINED = "operation-exception-unexplained"
-    OPERATION_NOT_SERVED = "operation-not-served", "operation"
-    OPERATION_RESPONSE_UNCLASSIFIED = "operation-response-unclassified", "operation"
-    OPERATION_SHAPE_MISMATCH = "operation-shape-mismatch", "operation"
-    OPERATION_ASSERTION_UNDECIDED = "operation-assertion-undecided", "operation"
-    OPERATION_FOUND_NOTHING = "operation-found-nothing", "operation"
-    PROPERTY_QUERY_FAILED = "property-query-failed"
-    PROPERTY_NOT_EVALUATED = "property-not-evaluated"
-    PROPERTY_AMBIGUOUS_RESULT = "property-ambiguous-result"
-    PROPERTY_SHAPE_MISMATCH = "property-shape-mismatch"
-    PROPERTY_NO_BASELINE = "property-no-baseline"
-    PROPERTY_NOTHING_COMPARED = "property-nothing-compared"
-    PROPERTY_STILL_CONVERGING = "property-still-converging"
+    # Properties
+    PROPERTY_ITEMS_MISSING = Rule(
+        "property-items-missing",
+        meaning="The query result lacks the value of an acknowledged operation.",
+    )
+    PROPERTY_ITEMS_DUPLICATED = Rule(
+        "property-items-duplicated",
+        meaning="The query result contains the value of an operation more often than it was sent.",
+    )
+    PROPERTY_REJECTED_APPLIED = Rule(
+        "property-rejected-applied",
+        meaning="The query result contains a value that only rejected operations sent.",
+    )
+    PROPERTY_ITEMS_INVENTED = Rule(
+        "property-items-invented",
+        meaning="The query result contains values that no operation sent.",
+    )
+    PROPERTY_NOT_EMPTY = Rule(
+        "property-not-empty",
+        meaning="The query result should be empty, but is not.",
+    )
+    PROPERTY_EMPTY = Rule(
+        "property-empty",
+        meaning="The query result should not be empty, but is.",
+    )
+    PROPERTY_WRONG_VALUE = Rule(
+        "property-wrong-value",
+        identifying_fields=("found",),
+        meaning="The query result is not the expected value. Text results are normalized.",
+    )
+    PROPERTY_WRONG_COUNT = Rule(
+        "property-wrong-count",
+        meaning="The query result does not match the number of operations.",
+    )
+    PROPERTY_FUNCTION_FAILED = Rule(
+        "property-function-failed",
+        identifying_fields=("message",),
+        meaning=(
+            "An `assert` statement failed in a [Python property](python-workloads.md#properties)."
+        ),
+    )
+    OPERATION_ASSERTION_FAILED = Rule(
+        "operation-assertion-failed",
+        identifying_fields=("operation",),
+        meaning=(
+            "An `assert` statement failed in a [Python operation](python-workloads.md#outcomes), "
+            "or an [`expect`](operations.md#checking-a-response) was false."
+        ),
+        label="assertion failed",
+    )
+    OPERATION_EXCEPTION_UNEXPLAINED = Rule(
+        "operation-exception-unexplained",
+        meaning=(
+            "A Python operation raised an exception, although the system answered its requests "
+            "normally."
+        ),
+    )
+    OPERATION_NOT_SERVED = Rule(
+        "operation-not-served",
+        identifying_fields=("operation",),
+        meaning=(
+            "A request got an error such as a timeout or HTTP 500, and [no fault or other known "
+            "cause explains it](operations.md#outcomes-of-operations)."
+        ),
+    )
+    OPERATION_RESPONSE_UNCLASSIFIED = Rule(
+        "operation-response-unclassified",
+        identifying_fields=("operation",),
+        meaning=(
+            "The plan does not say whether a response means success or failure. This code is also "
+            "used if an operation [has only been rejected since a "
+            "fault](checkers.md#new-errors-after-a-fault)."
+        ),
+    )
+    OPERATION_SHAPE_MISMATCH = Rule(
+        "operation-shape-mismatch",
+        identifying_fields=("operation",),
+        meaning=(
+            "A response cannot be compared with the request's "
+            "[`expect`](operations.md#checking-a-response)."
+        ),
+    )
+    OPERATION_ASSERTION_UNDECIDED = Rule(
+        "operation-assertion-undecided",
+        identifying_fields=("operation",),
+        meaning=(
+            "A Python operation continued after a request had failed, and then an assertion was "
+            "false. The failed request may be the cause, so this does not prove a bug."
+        ),
+    )
+    OPERATION_FOUND_NOTHING = Rule(
+        "operation-found-nothing",
+        identifying_fields=("operation",),
+        meaning=(
+            "An operation did not find a record that an earlier operation had created, or the "
+            "record that its assertion was meant to check."
+        ),
+    )
+    PROPERTY_QUERY_FAILED = Rule(
+        "property-query-failed",
+        meaning=(
+            "A property's [query failed](properties.md#failed-queries) when no fault explains the "
+            "failure, or kept failing at the end of the run."
+        ),
+    )
+    PROPERTY_NOT_EVALUATED = Rule(
+        "property-not-evaluated",
+        meaning="The property was never evaluated, or the run ended before its last evaluation.",
+    )
+    PROPERTY_AMBIGUOUS_RESULT = Rule(
+        "property-ambiguous-result",
+        meaning=(
+            "A result may be an error, [an absent record](properties.md#lookups) or [only one "
+            "page](operations.md#responses-to-queries), and the plan does not say which."
+        ),
+    )
+    PROPERTY_SHAPE_MISMATCH = Rule(
+        "property-shape-mismatch",
+        meaning=(
+            "The query result [cannot be compared](properties.md#shape-errors) with the "
+            "expectation."
+        ),
+    )
+    PROPERTY_NO_BASELINE = Rule(
+        "property-no-baseline",
+        meaning=(
+            "The query found more data than the operations explain. The data may predate the "
+            "workload, but the query that would have shown this failed."
+        ),
+    )
+    PROPERTY_NOTHING_COMPARED = Rule(
+        "property-nothing-compared",
+        meaning=(
+            "The property never compared an operation's value with a query result, so it tested "
+            "nothing."
+        ),
+    )
+    PROPERTY_STILL_CONVERGING = Rule(
+        "property-still-converging",
+        meaning="The result was still improving at the [time limit](properties.md#time).",
+    )
 
 
 class AppGapCode(StrEnum):

@@ -49,7 +49,6 @@ from weaklink.checker.base.budget import (
 from weaklink.checker.base.op_queries import MalformedHistoryError, group_by, running_max
 from weaklink.checker.base.violation import (
     MAX_PLOTTED_VIOLATIONS,
-    ConsistencyRule,
     Violation,
     build_anomaly,
     make_edge,
@@ -84,7 +83,8 @@ from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UP
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import History
@@ -97,13 +97,11 @@ VersionObservation = tuple[int, Operation]
 # Explains an invalid key. It is called only for the first few.
 AnomalyFactory = Callable[[CheckBudget], Anomaly]
 
-WRITES_REORDERED = ConsistencyRule(
-    FindingCode.WRITES_REORDERED,
-    "out of order",
-    "writes took effect in a different order than they were issued",
+WRITES_REORDERED = FindingCode.WRITES_REORDERED.rule.reword(
+    label="out of order", headline="writes took effect in a different order than they were issued"
 )
-NON_MONOTONIC_READ = ConsistencyRule(
-    FindingCode.NON_MONOTONIC_READ, "went back", "a node went back to an older version"
+NON_MONOTONIC_READ = FindingCode.NON_MONOTONIC_READ.rule.reword(
+    label="went back", headline="a node went back to an older version"
 )
 
 VERSION_NOTE = (
@@ -347,7 +345,9 @@ class _KeyStalenessCheck:
             conflict.kind,
             argument=argument,
         )
-        rule = ConsistencyRule(explanation.code, "too far behind", f"a read was {lag_text}")
+        rule = explanation.code.rule.reword(
+            label="too far behind", headline=f"a read was {lag_text}"
+        )
         return self._build_rule_anomaly(rule, explanation, older)
 
     def _name_ops(self, *ops: Operation) -> list[str]:
@@ -392,7 +392,7 @@ class _KeyStalenessCheck:
         return replace(anomaly, proof=replace(anomaly.proof, exhibits=find_linearizations()))
 
     def _build_rule_anomaly(
-        self, rule: ConsistencyRule, explanation: ViolationExplanation, culprit: Operation
+        self, rule: Rule, explanation: ViolationExplanation, culprit: Operation
     ) -> Anomaly:
         """Build the anomaly in which `culprit` violates `rule`, as described by `explanation`."""
         history = self._history

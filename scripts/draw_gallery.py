@@ -21,7 +21,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.transactions.explanation import ORDER_SUFFIXES
 from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.check.history_check import HistoryCheck

@@ -31,7 +31,7 @@ from tests.support.paths import (
     list_tracked_files,
 )
 from tests.support.text_matching import find_matches_on_own_text
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.kernels import KERNEL_MODULES

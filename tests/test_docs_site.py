@@ -10,12 +10,20 @@ from typing import Any
 import pytest
 
 import weaklink
-from docs.site import api_reference, cli_reference, pages, plan_reference, write_references
+from docs.site import (
+    api_reference,
+    cli_reference,
+    code_reference,
+    pages,
+    plan_reference,
+    write_references,
+)
 from docs.site.additions import format_additions
 from docs.site.markdown import format_table
 from docs.site.shared_rows import link_repeated_rows, move_common_rows
 from tests.support.paths import ROOT
 from weaklink import systems, workloads
+from weaklink.checker.proof.rules import Rule
 from weaklink.harness.base.options import Duration, compile_shape
 from weaklink.harness.build.describe.plan_schema import plan_json_schema
 from weaklink.harness.cli.app import app
@@ -130,6 +138,25 @@ def test_checked_in_references_are_current() -> None:
     for path, text in write_references.render_pages().items():
         is_current = path.read_text(encoding="utf-8") == text
         assert is_current, f"{path} is out of date; run: make reference"
+
+
+def test_checked_in_tables_of_codes_are_current() -> None:
+    for path, text in write_references.render_code_pages().items():
+        is_current = path.read_text(encoding="utf-8") == text
+        assert is_current, f"{path} is out of date; run: make reference"
+
+
+def test_each_rule_gets_a_row_in_the_table_of_its_predecessor() -> None:
+    header = "| Code | Identifying fields | Meaning |\n|---|---|---|\n"
+    page = (
+        f"## Verdict codes\n{header}{{}}\nText.\n\n{header}{{}}\n## Other\n{header}| `x` | | X. |\n"
+    )
+    rules = [Rule("a", "A."), Rule("b", "B.", ("key", "node")), Rule("c", "C.")]
+    stale = page.format("| `a` | | Old. |\n| `gone` | | Gone. |\n", "| `c` | `key` | C. |\n")
+    current = page.format("| `a` | | A. |\n| `b` | `key`, `node` | B. |\n", "| `c` | | C. |\n")
+    assert code_reference.update_code_tables(stale, rules) == current
+    with pytest.raises(ValueError, match="no longer codes"):
+        code_reference.update_code_tables(stale, rules[:2])
 
 
 def test_additions_are_the_new_sections_and_rows() -> None:

@@ -20,8 +20,8 @@ from scripts.draw_gallery import (
 )
 from tests.support.paths import ROOT
 from tests.support.plot_layout import draw_and_check_layout
-from weaklink.checker.proof.findings import DEFAULT_REMEDIES, FindingCode
-from weaklink.checker.transactions.explanation import ANOMALY_RULES
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.transaction_rules import ANOMALY_RULES
 
 GALLERY = load_gallery()
 
@@ -32,7 +32,9 @@ def read_texts(svg: Path) -> list[str | None]:
 
 def test_each_kind_of_anomaly_has_one_example() -> None:
     """A new code needs an example in gallery.yaml, or a line under `codes_without_graph`."""
-    codes = set(FindingCode) - DEFAULT_REMEDIES.keys() - {FindingCode.TRANSACTION_ANOMALY}
+    codes = {code for code in FindingCode if not code.rule.remedy} - {
+        FindingCode.TRANSACTION_ANOMALY
+    }
     kinds = [*codes, *(TRANSACTION_PREFIX + name for name in ANOMALY_RULES), *REPLICA_PLOTS]
     listed = [example.kind for example in GALLERY.examples] + GALLERY.codes_without_graph
     assert sorted(listed) == sorted(kinds)

@@ -24,7 +24,7 @@ from weaklink.apps.sweep.selection import CaseSelection
 from weaklink.apps.sweep.session_spec import RequestId, ScenarioRecording, SessionSpec, StartMode
 from weaklink.apps.sweep.sweep_cases import SweepCase
 from weaklink.checker import REGISTRY
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN

@@ -31,7 +31,7 @@ from weaklink.apps.sweep.session_spec import (
     find_case_record,
 )
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, SweepTargets, list_second_faults
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.results.run_result import RunResult
 

@@ -7,7 +7,7 @@ from shlex import quote
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckBudget, Checker, CheckResult, Verdict, iter_check_stages
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history.history import History
 
 

@@ -24,7 +24,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.base.sizes import format_size
 

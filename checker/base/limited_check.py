@@ -19,7 +19,8 @@ from weaklink.checker.base.budget import (
     run_within_limits,
 )
 from weaklink.checker.interface import CheckResult, CheckStages, Detail
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import stable_exception_name
 from weaklink.harness.base.text import join_with_conjunction

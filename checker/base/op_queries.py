@@ -9,7 +9,8 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, TypeVar
 
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 

@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.base.violation import Violation, make_edge
 from weaklink.checker.proof.exhibits import Exhibit
 from weaklink.checker.proof.proof import ProofEdge, name_operations
+from weaklink.checker.proof.rules import Rule
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
@@ -124,7 +125,7 @@ class ProofBuilder:
 
     def build(
         self,
-        rule: ConsistencyRule,
+        rule: Rule,
         message: str,
         *,
         exhibits: Iterable[Exhibit] = (),

@@ -1,9 +1,9 @@
 """Shared types and helpers with which checkers report violations.
 
-A checker defines each `ConsistencyRule` next to the code that tests it, and creates a `Violation`
-when the rule is broken. `result_from_violations` turns violations into a result, and
-`build_anomaly` prepares each one for plotting. The linearizability checker is the exception: it
-builds its anomalies in checker/linearizability/prove.
+A checker creates a `Violation` when a history breaks a rule from checker/proof/codes.py.
+`result_from_violations` turns violations into a result, and `build_anomaly` prepares each one for
+plotting. The linearizability checker is the exception: it builds its anomalies in
+checker/linearizability/prove.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from weaklink.checker.base.op_queries import completion_order
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.exhibits import Exhibit
-from weaklink.checker.proof.findings import BaseFindingCode, Finding
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.proof import Blame, Proof, ProofEdge, ProofVertex, name_operations
+from weaklink.checker.proof.rules import Rule
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
@@ -36,22 +37,6 @@ from weaklink.nemesis.recorded.intervals import (
 )
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
-
-
-class ConsistencyRule(Struct, frozen=True):
-    """A rule that a history can violate.
-
-    Attributes:
-        code: The code of the findings for this rule.
-        name: The label of the offending operation in plots, such as "lost update".
-        headline: A one-sentence summary of what happened to the user's data.
-        clause: The rule's number in the checker's specification, such as "Z8".
-    """
-
-    code: BaseFindingCode
-    name: str
-    headline: str
-    clause: str = ""
 
 
 class Violation(Struct, frozen=True):
@@ -78,7 +63,7 @@ class Violation(Struct, frozen=True):
         exhibits: See `Proof.exhibits`.
     """
 
-    rule: ConsistencyRule
+    rule: Rule
     message: str
     culprit: Call | None = None
     related: Sequence[Call] = ()
@@ -105,14 +90,12 @@ class Violation(Struct, frozen=True):
     def finding(self) -> Finding:
         """The violation as a Finding, with the rule's code and the offending call's location."""
         location = location_fields(self.culprit) if self.culprit else {}
-        return self.rule.code.finding(
-            self.message, remedy=self.remedy, **{**location, **self.fields}
-        )
+        return self.rule.finding(self.message, remedy=self.remedy, **{**location, **self.fields})
 
     @property
     def with_rule_name(self) -> Violation:
         """A copy of the violation whose message starts with the name of the violated rule."""
-        return replace(self, message=f"{self.rule.name}: {self.message}")
+        return replace(self, message=f"{self.rule.label}: {self.message}")
 
 
 def add_note(violations: Iterable[Violation], note: str) -> list[Violation]:
@@ -190,12 +173,12 @@ def result_with_counts(
         violations,
         key=lambda violation: completion_order(violation.culprit) if violation.culprit else (),
     )
-    counts = data["violations"] = dict(Counter(violation.rule.name for violation in ordered))
+    counts = data["violations"] = dict(Counter(violation.rule.label for violation in ordered))
     if not ordered:
         return result_from_violations(history, [], data, unknown_reason)
     first = ordered[0].with_rule_name
     cause = first.message + total_suffix(len(ordered), "in all")
-    headline = extend_headline(first.rule.headline, total_suffix(counts[first.rule.name], "times"))
+    headline = extend_headline(first.rule.headline, total_suffix(counts[first.rule.label], "times"))
     return result_from_violations(history, [first], data, cause=cause, headline=headline)
 
 
@@ -264,7 +247,7 @@ def build_anomaly(
         tuple(edge for edge in violation.edges if edge.source != edge.target or not edge.kind),
         tuple(violation.notes),
         tuple(violation.exhibits),
-        violation.rule.name,
+        violation.rule.label,
     )
     key = UNSET if violation.all_keys or culprit is None else culprit.invoke.key
     return Anomaly(

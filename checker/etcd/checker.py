@@ -23,7 +23,8 @@ from weaklink.checker.etcd.revision_order import INFINITY, RevisionTimeline
 from weaklink.checker.etcd.violation import HEADLINES, EtcdDiscrepancy, serialize_discrepancy
 from weaklink.checker.etcd.watch import EtcdWatchChecker
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.history import History

@@ -10,25 +10,19 @@ from collections.abc import Hashable
 
 from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     name_calls,
     result_with_counts,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 
 READ_OP = "read"
 WRITE_OPS = ("write", "cas", "add")
-REVISION_REUSED = ConsistencyRule(
-    FindingCode.REVISION_REUSED,
-    "revision reused",
-    "one revision of a key had two different values",
-)
 
 
 class UniqueRevisionChecker:
@@ -86,5 +80,10 @@ def _explain_reused_revision(first: Call, second: Call) -> Violation:
         f"{format_value(_value_after(second))}."
     )
     return Violation(
-        REVISION_REUSED, message, second, (first,), notes=[note], position_labels=labels
+        FindingCode.REVISION_REUSED.rule,
+        message,
+        second,
+        (first,),
+        notes=[note],
+        position_labels=labels,
     )

@@ -6,8 +6,8 @@ from json import dumps
 
 from msgspec import Struct
 
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.importers.etcd_report import (
@@ -74,8 +74,8 @@ class EtcdDiscrepancy(Struct, frozen=True):
     def violation(self) -> Violation:
         """The discrepancy as a `Violation`, with the expected and actual values."""
         comparison = f": expected {self.expected}, got {self.actual}" if self.expected else ""
-        rule = ConsistencyRule(
-            FindingCode.ETCD_GUARANTEE_VIOLATED, self.guarantee, HEADLINES[self.guarantee]
+        rule = FindingCode.ETCD_GUARANTEE_VIOLATED.rule.reword(
+            label=self.guarantee, headline=HEADLINES[self.guarantee]
         )
         fields = {"guarantee": self.guarantee, "revision": self.revision, "key": self.key}
         return Violation(rule, self.message + comparison, fields=fields).with_rule_name

@@ -42,7 +42,8 @@ from weaklink.checker.linearizability.prove.messages.undecided import (
     summarize_undecided_key,
 )
 from weaklink.checker.models.base import PRECONDITION_FAILED, Model, as_model, is_bundled
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures

@@ -1,7 +1,8 @@
 """What checkers report: findings, gaps, and anomalies with their proofs.
 
 A `Finding` identifies a violation. An `Anomaly` adds its description and its `Proof`, which has the
-same form for every checker, and is all that the reports draw.
+same form for every checker, and is all that the reports draw. `codes` is the table of rules,
+with the words for each kind of finding.
 
 This is a low layer. Drivers, saved results and reports import it, so it imports no checker.
 """

@@ -36,14 +36,14 @@ from weaklink.checker.base.op_queries import (
     sort_by_completion,
 )
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     make_edge,
     name_calls,
     total_suffix,
 )
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, sort_values
 from weaklink.checker.properties.queues import NO_ENQUEUES, explain_impossible_dequeue
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -173,10 +173,8 @@ def _explain_delivery_after_ack(delivery: Call, ack: Call, enqueue: Call) -> Vio
         f"{acker} removed it, so {receiver} must come before {acker}."
     )
     return Violation(
-        ConsistencyRule(
-            FindingCode.DELIVERY_AFTER_ACK,
-            "delivered after its ack",
-            f"the queue delivered {value} again after it had confirmed its acknowledgment",
+        FindingCode.DELIVERY_AFTER_ACK.rule.reword(
+            headline=f"the queue delivered {value} again after it had confirmed its acknowledgment"
         ),
         f"{format_process(delivery)} received {value}, which {format_process(ack)} had already "
         "acknowledged",
@@ -212,11 +210,10 @@ def _explain_loss(
         f"idle for {format_duration(watched)}, which covers its redelivery time. So {consumer} "
         f"must come before {producer}."
     )
+    enqueued = pluralize(enqueued_count, "enqueued value")
     return Violation(
-        ConsistencyRule(
-            FindingCode.ELEMENT_LOST,
-            "lost value",
-            f"the queue lost {len(missing):,} of {pluralize(enqueued_count, 'enqueued value')}",
+        FindingCode.ELEMENT_LOST.rule.reword(
+            label="lost value", headline=f"the queue lost {len(missing):,} of {enqueued}"
         ),
         f"{value}, which {format_process(enqueue)} had enqueued, {fate}"
         + total_suffix(len(missing), "lost values"),

@@ -18,8 +18,8 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, name_calls
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation, format_process, name_calls
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -285,8 +285,8 @@ def _explain_first_error(
         message += f" (and {pluralize(more, 'more read')})"
 
     label, detail_field = ERROR_LABELS[error.type]
-    rule = ConsistencyRule(
-        ERROR_CODES[error.type], label, f"a read of the accounts found {error.description}"
+    rule = ERROR_CODES[error.type].rule.reword(
+        label=label, headline=f"a read of the accounts found {error.description}"
     )
     fields = {detail_field: error.detail, "expected_total": total, "count": len(errors)}
     premise = _PREMISES[error.type].format(total=total)

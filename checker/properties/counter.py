@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 
 from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation, format_process, total_suffix
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.per_key_base import (
     NO_READS,
     IndependentChecker,
@@ -105,7 +105,7 @@ def _explain_out_of_bounds(
         failed = [add for add in adds if add.is_failed and parse_amount(add.invoke) > 0]
         if value <= highest + sum(parse_amount(add.invoke) for add in failed):
             message += f", not counting {pluralize(len(failed), 'failed add')}"
-        rule = ConsistencyRule(FindingCode.COUNTER_TOO_HIGH, "too high", headline)
+        rule = FindingCode.COUNTER_TOO_HIGH.rule.reword(label="too high", headline=headline)
         note = (
             "The counter starts at 0. The adds that began before the read finished are not drawn. "
             f"Even with those that got no answer, they contribute at most {highest:,}; failed ones "
@@ -118,7 +118,7 @@ def _explain_out_of_bounds(
         "read began"
     )
     headline = f"the counter is too low: it read {value}, but at least {lowest} had been added"
-    rule = ConsistencyRule(FindingCode.COUNTER_TOO_LOW, "too low", headline)
+    rule = FindingCode.COUNTER_TOO_LOW.rule.reword(headline=headline)
     acknowledged = [add for add in ok_calls(calls, "add") if add.end_time < read.invoke.time]
     shown = sort_by_completion(acknowledged)[-MAX_SHOWN_ADDS:]
     shown_sum = sum(parse_amount(add.invoke) for add in shown)

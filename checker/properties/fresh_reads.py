@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from weaklink.checker.base.loss_age import CrashTimeline
 from weaklink.checker.base.op_queries import filter_calls, ok_calls, sort_by_completion
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     make_edge,
@@ -19,7 +18,7 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, read_elements
 from weaklink.harness.base.durations import Nanos
@@ -143,7 +142,7 @@ def _explain_missed_add(read: Call, add: Call, count: int) -> Violation:
         f"before{total_suffix(count, 'such reads')}"
     )
     edges = make_missed_element_cycle(add, read, text, f"No client had removed {text}")
-    rule = ConsistencyRule(FindingCode.ELEMENT_STALE, f"{text} is missing", headline)
+    rule = FindingCode.ELEMENT_STALE.rule.reword(label=f"{text} is missing", headline=headline)
     return Violation(rule, message, read, [add], edges)
 
 
@@ -163,5 +162,5 @@ def _explain_missed_remove(read: Call, remove: Call, add: Call, count: int) -> V
         make_edge(remove, read, "rt", f"{remove_name} finished before {read_name} began."),
         make_edge(read, remove, "rw", reason, [add]),
     )
-    rule = ConsistencyRule(FindingCode.ELEMENT_RESURRECTED, f"{text} is back", headline)
+    rule = FindingCode.ELEMENT_RESURRECTED.rule.reword(label=f"{text} is back", headline=headline)
     return Violation(rule, message, read, [add, remove], edges)

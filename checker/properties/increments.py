@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from weaklink.checker.base.op_queries import filter_calls
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation, format_process
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.counter import list_read_bounds
 from weaklink.checker.properties.per_key_base import (
@@ -60,16 +60,16 @@ def _explain(change: UnexplainedChange) -> Violation:
     movement = f"from {before.value} to {after.value}"
     if after.value < before.value <= change.lowest:
         headline = f"the counter went back {movement}"
-        rule = ConsistencyRule(FindingCode.COUNTER_DECREASED, "decreased", headline)
+        rule = FindingCode.COUNTER_DECREASED.rule.reword(label="decreased", headline=headline)
     elif after.value < change.lowest:
         headline = f"the counter missed an acknowledged add: it went {movement}"
-        rule = ConsistencyRule(FindingCode.COUNTER_TOO_LOW, "too low", headline)
+        rule = FindingCode.COUNTER_TOO_LOW.rule.reword(headline=headline)
     else:
         headline = (
             f"an add was repeated, lost or undone: the counter read {after.value}, but an earlier "
             f"read and the adds since make {change.expected}"
         )
-        rule = ConsistencyRule(FindingCode.COUNTER_UNEXPLAINED, "unexplained change", headline)
+        rule = FindingCode.COUNTER_UNEXPLAINED.rule.reword(headline=headline)
     message = (
         f"{format_process(after.call)} read {after.value} after {format_process(before.call)} had "
         f"read {before.value}, but {change.describe_expectation('add')}"

@@ -21,16 +21,10 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
-from weaklink.checker.base.violation import (
-    ConsistencyRule,
-    Violation,
-    format_process,
-    make_edge,
-    total_suffix,
-)
+from weaklink.checker.base.violation import Violation, format_process, make_edge, total_suffix
 from weaklink.checker.interface import CheckBudget, CheckResult
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.proof import ProofEdge, name_operations
 from weaklink.checker.properties.per_key_base import (
     MAX_LISTED_ERRORS,
@@ -203,11 +197,7 @@ def _explain_fork(
     )
     message += f"but {format_process(second.call)} saw the opposite"
     message += total_suffix(count, "forks")
-    rule = ConsistencyRule(
-        FindingCode.LONG_FORK,
-        "long fork",
-        "two clients saw two writes in opposite orders (long fork)",
-    )
+    rule = FindingCode.LONG_FORK.rule
     if key_a not in writers or key_b not in writers:
         first_name, second_name = _name_calls(first.call, second.call)
         note = (
@@ -340,7 +330,7 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
     )
     headline = f"a read saw the write of {new}, but not the earlier write of {old} (causal reverse)"
     return Violation(
-        ConsistencyRule(FindingCode.EARLIER_WRITE_MISSING, "earlier write missing", headline),
+        FindingCode.EARLIER_WRITE_MISSING.rule.reword(headline=headline),
         message,
         read,
         (write, latest),
@@ -424,11 +414,12 @@ def _explain_missing_part(
         f"{format_process(read)} found part {later} of key {formatting.format_value(key)}, but "
         "then did not find a part that had been inserted earlier"
     )
-    rule = ConsistencyRule(
-        FindingCode.EARLIER_WRITE_MISSING,
-        "earlier part missing",
-        "a read saw a client's later insert, but not its earlier one "
-        "(violation of sequential consistency)",
+    rule = FindingCode.EARLIER_WRITE_MISSING.rule.reword(
+        label="earlier part missing",
+        headline=(
+            "a read saw a client's later insert, but not its earlier one "
+            "(violation of sequential consistency)"
+        ),
     )
 
     note = (
@@ -563,7 +554,7 @@ def _make_causal_violation(call: Call, code: FindingCode, name: str, error: str)
     """Build the violation of the rule `name`. `error` says what the call did wrong."""
     message = f"{format_process(call)}'s {call.invoke.f} {error}"
     headline = f"a {call.invoke.f} {error} (violation of causal order)"
-    return Violation(ConsistencyRule(code, name, headline), message, call)
+    return Violation(code.rule.reword(label=name, headline=headline), message, call)
 
 
 def _explain_wrong_link(
@@ -682,7 +673,7 @@ class WriteSkewChecker(IndependentChecker):
         return KeyResult(
             data,
             Violation(
-                ConsistencyRule(FindingCode.WRITE_SKEW, "write skew", headline),
+                FindingCode.WRITE_SKEW.rule.reword(headline=headline),
                 message,
                 second,
                 (first,),

@@ -18,14 +18,13 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError, group_by, is_list, ok_calls
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     make_edge,
     name_calls,
     total_suffix,
 )
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.per_key_base import (
     MAX_LISTED_ERRORS,
     IndependentChecker,
@@ -228,7 +227,7 @@ def _make_anomaly(
         for source, target, kind in zip(calls, [*calls[1:], calls[0]], edge_kinds, strict=False)
     ]
     headline = next(message for part, message in HEADLINES.items() if part in name)
-    rule = ConsistencyRule(FindingCode.KAFKA_ANOMALY, name, headline)
+    rule = FindingCode.KAFKA_ANOMALY.rule.reword(label=name, headline=headline)
     return KafkaAnomaly(
         rule,
         f"{name}: {text}",

@@ -10,14 +10,13 @@ from msgspec.structs import replace
 from weaklink.checker.base.intervals import consecutive_ranges
 from weaklink.checker.base.op_queries import filter_calls, ok_calls
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     name_calls,
     result_from_violations,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, parse_amount
 from weaklink.checker.properties.sets import SetFullChecker
 from weaklink.harness.analysis.ledger import list_workload_calls
@@ -43,10 +42,8 @@ class WellFormedResponseChecker:
         if not malformed:
             return CheckResult(Verdict.VALID, data={MALFORMED: 0})
         first = malformed[0].last_op
-        rule = ConsistencyRule(
-            FindingCode.MALFORMED_RESPONSE,
-            "malformed response",
-            f"{first.node} sent a malformed response",
+        rule = FindingCode.MALFORMED_RESPONSE.rule.reword(
+            headline=f"{first.node} sent a malformed response"
         )
         message = f"node {first.node} {first.error[1]}"
         note = (
@@ -83,9 +80,7 @@ class OkFractionChecker:
             history,
             [
                 Violation(
-                    ConsistencyRule(
-                        FindingCode.SUCCESS_RATE_TOO_LOW, "success rate too low", headline
-                    ),
+                    FindingCode.SUCCESS_RATE_TOO_LOW.rule.reword(headline=headline),
                     cause,
                 )
             ],
@@ -120,7 +115,7 @@ class EchoChecker(IndependentChecker):
             "An echo must return what was sent, whatever else happens. A sent "
             f"{format_value(first.invoke.value)}, but got {format_value(_echoed_value(first))}."
         )
-        rule = ConsistencyRule(FindingCode.WRONG_ECHO, "wrong echo", headline)
+        rule = FindingCode.WRONG_ECHO.rule.reword(headline=headline)
         return KeyResult(data, Violation(rule, message, first, notes=[note]))
 
 
@@ -209,7 +204,7 @@ class FinalSumChecker(IndependentChecker):
             f"the sum of the additions is {ranges}"
         )
         headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
-        rule = ConsistencyRule(FindingCode.WRONG_FINAL_SUM, "wrong sum", headline)
+        rule = FindingCode.WRONG_FINAL_SUM.rule.reword(headline=headline)
         additions = [call for call in adds if not call.is_failed]
         note = f"The counter starts at 0, and all acknowledged additions come to {acked_sum:,}."
         if indeterminate:

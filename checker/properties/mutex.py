@@ -15,9 +15,10 @@ from weaklink.checker.base.op_queries import (
     running_max,
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, total_suffix
+from weaklink.checker.base.violation import Violation, format_process, total_suffix
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.history.formatting import format_value
@@ -148,10 +149,8 @@ class MutexChecker(IndependentChecker):
             message += (
                 f". In between, {format_process(late)} released the lock, which it no longer held"
             )
-        rule = ConsistencyRule(
-            FindingCode.TWO_LOCK_HOLDERS,
-            "two holders",
-            "the lock was granted before its holder had released it (mutual exclusion)",
+        rule = FindingCode.TWO_LOCK_HOLDERS.rule.reword(
+            headline="the lock was granted before its holder had released it (mutual exclusion)"
         )
         proof = _prove_with_release(first, second) or _prove_without_release(first, second)
         if self._lease is not None:
@@ -297,5 +296,5 @@ def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
             f"{call.result}, which is lower than {proof.name(earlier)}'s {earlier.result}."
         )
         proof.add_edge(call, earlier, "required", label)
-    rule = ConsistencyRule(FindingCode.TOKEN_NOT_INCREASING, "old token", headline)
+    rule = FindingCode.TOKEN_NOT_INCREASING.rule.reword(label="old token", headline=headline)
     return proof.build(rule, message)

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import filter_calls, group_by, ok_calls, sort_by_completion
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     describe_unexpected_element,
     format_process,
@@ -19,8 +18,10 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.proof import ProofEdge
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.properties.per_key_base import (
     IndependentChecker,
     KeyResult,
@@ -159,10 +160,8 @@ def _explain_duplicate(
     # A single drain may return the value twice.
     earlier = [dequeue for dequeue in dequeues if dequeue is not dequeues[-1]]
     values = join_truncated([formatting.format_value(value) for value in duplicated])
-    rule = ConsistencyRule(
-        FindingCode.DUPLICATE_DELIVERY,
-        "taken twice",
-        f"the queue made duplicate deliveries of {values}",
+    rule = FindingCode.DUPLICATE_DELIVERY.rule.reword(
+        headline=f"the queue made duplicate deliveries of {values}"
     )
     note = _describe_surplus(value, dequeues, len(dequeues) - duplicated[value])
     return Violation(rule, message, dequeues[-1], earlier, notes=[note])
@@ -180,13 +179,10 @@ def _describe_surplus(
     )
 
 
-def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
+def _unexpected_value_rule(name: str, value: Hashable) -> Rule:
     """Return the rule, called `name`, that a queue violates by delivering an unknown value."""
-    return ConsistencyRule(
-        FindingCode.ELEMENT_UNEXPECTED,
-        name,
-        f"the queue delivered {formatting.format_value(value)}, which had not been enqueued",
-    )
+    headline = f"the queue delivered {formatting.format_value(value)}, which had not been enqueued"
+    return FindingCode.ELEMENT_UNEXPECTED.rule.reword(label=name, headline=headline)
 
 
 def _find_loss_ambiguity(
@@ -249,7 +245,7 @@ def _explain_lost_value(
         notes.append("The other dequeues are too few to have removed all missing values.")
     headline = f"{lost.total():,} of {len(acked):,} acknowledged values were never dequeued"
     return Violation(
-        ConsistencyRule(FindingCode.ELEMENT_LOST, "lost value", headline),
+        FindingCode.ELEMENT_LOST.rule.reword(label="lost value", headline=headline),
         message,
         empty_read,
         (enqueue,),
@@ -335,7 +331,7 @@ class QueueChecker(TotalQueueChecker):
         ]
         # The inherited explanation of the same anomaly also counts the other values.
         code = FindingCode.DUPLICATE_DELIVERY if earlier else FindingCode.ELEMENT_UNEXPECTED
-        if violation is None or violation.rule.code is not code:
+        if violation is None or violation.rule.code != code:
             violation = explain_impossible_dequeue(value, dequeue, calls, earlier)
         if earlier:
             violation = replace(violation, remedy=_DUPLICATES_REMEDY)
@@ -392,7 +388,7 @@ def explain_impossible_dequeue(
         )
         others = (*(other for other in earlier if other is not dequeue), *enqueues)
         return Violation(
-            ConsistencyRule(FindingCode.DUPLICATE_DELIVERY, "taken twice", headline),
+            FindingCode.DUPLICATE_DELIVERY.rule.reword(headline=headline),
             message,
             dequeue,
             others,

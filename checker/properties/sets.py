@@ -19,7 +19,6 @@ from weaklink.checker.base.op_queries import (
     sort_by_completion,
 )
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     describe_unexpected_element,
     format_process,
@@ -27,7 +26,8 @@ from weaklink.checker.base.violation import (
     name_calls,
     total_suffix,
 )
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.properties.per_key_base import (
     IndependentChecker,
     KeyResult,
@@ -89,7 +89,7 @@ class SetChecker(IndependentChecker):
 
         if lost:
             headline = f"{len(lost):,} of {len(acked):,} acknowledged elements lost"
-            rule = ConsistencyRule(FindingCode.ELEMENT_LOST, "lost element", headline)
+            rule = FindingCode.ELEMENT_LOST.rule.reword(headline=headline)
             add = acked[lost[0]]
             return KeyResult(
                 data, replace(_explain_absent_value(rule, final_read, lost, add), lost_write=add)
@@ -102,7 +102,7 @@ class SetChecker(IndependentChecker):
             headline = (
                 f"the set holds {_format_values(kinds['unexpected'])}, which no client had added"
             )
-            rule = ConsistencyRule(FindingCode.ELEMENT_UNEXPECTED, "unexpected element", headline)
+            rule = FindingCode.ELEMENT_UNEXPECTED.rule.reword(headline=headline)
             example = formatting.format_value(sort_values(kinds["unexpected"])[0])
             note = describe_unexpected_element(final_read, example)
             return KeyResult(data, Violation(rule, message, final_read, notes=[note]))
@@ -325,7 +325,9 @@ def _explain_missed_elements(
     status = "lost" if is_lost else "missing from a read after they had been added"
     name = "lost element" if is_lost else "stale element"
     code = FindingCode.ELEMENT_LOST if is_lost else FindingCode.ELEMENT_STALE
-    rule = ConsistencyRule(code, name, f"{len(items):,} of {len(attempted):,} elements {status}")
+    rule = code.rule.reword(
+        label=name, headline=f"{len(items):,} of {len(attempted):,} elements {status}"
+    )
     violation = _explain_absent_value(
         rule, item.last_absent, [element.value for element in items], item.first_known
     )
@@ -346,7 +348,7 @@ def _explain_missed_elements(
 
 
 def _explain_absent_value(
-    rule: ConsistencyRule, read: Call, values: Sequence[Any], first_known: Call
+    rule: Rule, read: Call, values: Sequence[Any], first_known: Call
 ) -> Violation:
     """Build the violation for a read of a set that lacks an expected element.
 
@@ -360,7 +362,7 @@ def _explain_absent_value(
         f"{format_process(read)} did not read {value}, though {format_process(first_known)} "
         f"{verb} before"
     )
-    message += total_suffix(len(values), f"{rule.name}s: {_format_values(values)}")
+    message += total_suffix(len(values), f"{rule.label}s: {_format_values(values)}")
     edges = make_missed_element_cycle(first_known, read, value)
     size = pluralize(len(read_elements(read)), "element")
     note = f"{name_calls(read, first_known)[0]} returned {size}, and {value} is not among them."
@@ -381,7 +383,7 @@ def _explain_duplicate(calls: Sequence[Call], duplicates: Collection[Hashable]) 
         f"{Counter(read_elements(read))[value]:,} times."
     )
     return Violation(
-        ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, "duplicate", headline),
+        FindingCode.ELEMENT_DUPLICATED.rule.reword(headline=headline),
         message + suffix,
         read,
         notes=[note],

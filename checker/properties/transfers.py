@@ -11,8 +11,8 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
     sort_by_completion,
 )
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation, format_process
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.bank import read_balances_by_name
 from weaklink.checker.properties.client_reads import find_replica_inspections
 from weaklink.checker.properties.per_key_base import NO_READS, IndependentChecker, KeyResult
@@ -104,7 +104,7 @@ def _explain(account: str, change: UnexplainedChange) -> Violation:
     )
     fields = {"account": account, "value": after.value, "earlier_value": before.value}
     return Violation(
-        ConsistencyRule(FindingCode.BANK_UNEXPLAINED_BALANCE, "unexplained balance", headline),
+        FindingCode.BANK_UNEXPLAINED_BALANCE.rule.reword(headline=headline),
         message,
         after.call,
         change.shown_calls,

@@ -14,7 +14,7 @@ from weaklink.checker.base.intervals import merge_intervals
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.run.recovery import RecoveryProblem, RecoveryVerdict, explain_failed_baseline
 from weaklink.harness.analysis.ledger import get_ledger

@@ -9,9 +9,9 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.base.violation import Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.backlogs import find_backlog
 from weaklink.harness.analysis.replica_lag import is_delayed
@@ -95,7 +95,7 @@ class ConvergenceChecker:
                 headline = (
                     f"the replicas disagree: {second} and {largest} ended with different data"
                 )
-                rule = ConsistencyRule(FindingCode.REPLICAS_DIVERGED, "diverged", headline)
+                rule = FindingCode.REPLICAS_DIVERGED.rule.reword(headline=headline)
                 remedy = "" if has_logs else LAG_REMEDY  # Logs show that it is not a lag.
                 violation = Violation(rule, cause, fields={"groups": groups}, remedy=remedy)
                 return result_from_violations(history, [violation], data)
@@ -148,7 +148,7 @@ def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
             f"{formatting.format_value(second_log[index])} at {second}"
         )
         headline = f"{first} and {second} committed different entries at the same place"
-        rule = ConsistencyRule(FindingCode.REPLICAS_DIVERGED, "logs disagree", headline)
+        rule = FindingCode.REPLICAS_DIVERGED.rule.reword(label="logs disagree", headline=headline)
         return Violation(rule, message, fields={"groups": [[first], [second]]})
     return None
 

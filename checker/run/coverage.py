@@ -12,7 +12,8 @@ from msgspec import Struct
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.thresholds import describe_timeouts
 from weaklink.harness.analysis.fault_traffic import (

@@ -12,7 +12,8 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.run.thresholds import suggest_lower_thresholds
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.base.text import pluralize, truncate_end

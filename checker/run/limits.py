@@ -11,7 +11,8 @@ from math import ceil
 from typing import Any, NamedTuple
 
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.analysis.outages import (

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from weaklink.checker.base.loss_age import CrashTimeline, LossAge
 from weaklink.checker.base.op_queries import filter_calls, group_by, group_by_key, ok_calls
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     describe_unexpected_element,
     make_edge,
@@ -25,7 +24,7 @@ from weaklink.checker.base.violation import (
     result_from_violations,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.run.convergence import LAG_REMEDY
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -268,7 +267,7 @@ class _LossAllowance:
         reasons = self.describe_rejected_losses()
         if not reasons or violation.rule.code not in loss_codes:
             return violation
-        rule = replace(violation.rule, headline=f"{violation.rule.headline}; {reasons[0]}")
+        rule = violation.rule.reword(headline=f"{violation.rule.headline}; {reasons[0]}")
         return replace(violation, rule=rule)
 
     def add_to_result(self, result: CheckResult) -> CheckResult:
@@ -441,7 +440,7 @@ def _explain_missing(
     add = element.add
     text = formatting.format_value(element.value)
     assert add is not None
-    rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
+    rule = code.rule.reword(label=f"{text} is missing", headline=f"{count_text} {status}")
     read = element.reads[0]
     edges = make_missed_element_cycle(add, read, text, f"No client removed {text}")
     message = f"{count_text} are {status}: the first of them is {text}"
@@ -457,7 +456,7 @@ def _explain_resurrected(elements: Sequence[_AnomalousElement], removed_count: i
     assert add is not None and remove is not None
     text = formatting.format_value(first.value)
     headline = f"{len(elements):,} of {removed_count:,} removed elements are present at the end"
-    rule = ConsistencyRule(FindingCode.ELEMENT_RESURRECTED, f"{text} is back", headline)
+    rule = FindingCode.ELEMENT_RESURRECTED.rule.reword(label=f"{text} is back", headline=headline)
     add_name, remove_name, read_name = name_calls(add, remove, read)
     reason = (
         f"{read_name} found {text}, which only {add_name} added. {remove_name} removed it after "
@@ -476,7 +475,7 @@ def _explain_unexpected(elements: Sequence[_AnomalousElement]) -> Violation:
     """Build the violation for elements whose adds failed or were never invoked."""
     text = _format_elements(elements)
     headline = f"the set holds {text}, which no client had added successfully"
-    rule = ConsistencyRule(FindingCode.ELEMENT_UNEXPECTED, "unexpected element", headline)
+    rule = FindingCode.ELEMENT_UNEXPECTED.rule.reword(headline=headline)
     first = elements[0]
     read = first.reads[0]
     message = f"elements that no client had added successfully: {text}"
@@ -492,7 +491,9 @@ def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
     """Build the violation for a set element that one read returned more than once."""
     text = formatting.format_value(element.value)
     (read,) = element.reads
-    rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
+    rule = FindingCode.ELEMENT_DUPLICATED.rule.reword(
+        label=f"{text} is there twice", headline=headline
+    )
     adds = [element.add] if element.add else []
     message = f"{text} was added once, but is present more than once"
     count = _element_keys(read).count(element.value)

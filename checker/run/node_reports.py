@@ -16,7 +16,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.interface import CheckBudget, Checker, CheckResult, LogExcerpt, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.analysis.antithesis_assertions import (
     ALWAYS_OR_UNREACHABLE,
     NEVER_REACHED,

@@ -13,8 +13,9 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.overload import LoadEvidence
 from weaklink.harness.analysis.backlogs import find_backlog
@@ -235,7 +236,7 @@ class RecoveryVerdict:
             "time_ns": self._faults_end if request is None else self._find_onset(request),
             "after_faults": bool(self._faults),
         }
-        rule = ConsistencyRule(code, name, f"{subject} {name}: {message}")
+        rule = code.rule.reword(label=name, headline=f"{subject} {name}: {message}")
         if failure.is_intermittent and request and request.outcome is Outcome.ERROR:
             context += f". {_suggest_refusal(request)}"
         return Violation(rule, f"{message}; {context}", fields=fields)
@@ -285,7 +286,7 @@ class RecoveryVerdict:
                     f"without an active fault; the limit is {format_duration(limit)}"
                 )
                 fields = {"time_ns": start, "duration_ns": request.end - start, "limit_ns": limit}
-                rule = ConsistencyRule(FindingCode.REQUEST_HUNG, "hung request", message)
+                rule = FindingCode.REQUEST_HUNG.rule.reword(headline=message)
                 return Violation(rule, message, fields=fields)
         return None
 
@@ -354,7 +355,7 @@ class RecoveryVerdict:
             self._data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
             return None
         message = f"the system {message}"
-        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", message)
+        rule = FindingCode.RECOVERED_LATE.rule.reword(headline=message)
         fields = {"time_ns": healed_at, "duration_ns": recovery_ns, "limit_ns": self._limit}
         return Violation(
             rule, f"{message}. Increase `recovery_time` if that is acceptable", fields=fields
@@ -449,7 +450,7 @@ def explain_failed_baseline(ledger: RequestLedger) -> Violation | Finding:
     assert failure is not None
     message = _describe_failure(ledger, failure)
     if failure.symptom is ServiceSymptom.NO_EFFECT:
-        rule = ConsistencyRule(FindingCode.WRITE_WITHOUT_EFFECT, "ignored write", message)
+        rule = FindingCode.WRITE_WITHOUT_EFFECT.rule.reword(headline=message)
         fields = {"operations": failure.operation, "after_faults": False}
         return Violation(rule, f"{message}; there was no fault", fields=fields)
     remedy = _SMOKE_REMEDY

@@ -7,7 +7,7 @@ from msgspec import UNSET
 from weaklink.checker.base.op_queries import count_sorted, group_by
 from weaklink.checker.base.violation import result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.clients.served import classify_operation
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, OK

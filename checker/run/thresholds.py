@@ -19,7 +19,7 @@ from weaklink.checker.interface import (
     Verdict,
     iter_check_stages,
 )
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.analysis.ledger import get_ledger, list_workload_calls
 from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.clients.served import (

@@ -26,7 +26,7 @@ from weaklink.checker.interface import (
     Verdict,
     worst_verdict,
 )
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.transactions.allowed_anomalies import (
     TooManyReadsError,

@@ -12,10 +12,15 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
-from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process
+from weaklink.checker.base.violation import Violation, format_process
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.proof.proof import ProofEdge
+from weaklink.checker.proof.rules import Rule
+from weaklink.checker.proof.transaction_rules import (
+    ANOMALY_RULES,
+    READ_BEFORE_WRITE,
+    RULES_BY_SHAPE,
+)
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
     MONOTONIC_ATOMIC_VIEW,
@@ -38,108 +43,6 @@ MAX_STEPS_IN_MESSAGE = 6  # The proof has all steps of a longer cycle.
 ORDER_SUFFIXES = {"-realtime": " by real time", "-process": " by process order"}  # of anomaly names
 
 
-def _make_rule(name: str, headline: str) -> ConsistencyRule:
-    return ConsistencyRule(FindingCode.TRANSACTION_ANOMALY, name, headline)
-
-
-ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cycle
-    "phantom": _make_rule(
-        "read of an unwritten value",
-        "a read returned a value that was never written to its key (garbage read)",
-    ),
-    "duplicate-elements": _make_rule(
-        "one append took effect twice", "one append took effect twice (duplicate write)"
-    ),
-    "future-read": _make_rule(
-        "a read from the future",
-        "a transaction read its own write before it made it (future read)",
-    ),
-    "partial-append": _make_rule(
-        "an append is visible without an earlier one from its transaction",
-        "a transaction saw only part of another's appends (partial append)",
-    ),
-    "incompatible-order": _make_rule(
-        "two orders of one key",
-        "two transactions saw the appends to a key in different orders (incompatible order)",
-    ),
-    "internal": _make_rule(
-        "a transaction contradicts itself",
-        "a transaction did not see its own write (internal inconsistency)",
-    ),
-    "unrepeatable": _make_rule(
-        "two reads of one key differ",
-        "a transaction read one key twice and got different values (non-repeatable read)",
-    ),
-    "missed-delete": _make_rule(
-        "a transaction contradicts itself",
-        "a transaction found a value after it had deleted the key (missed delete)",
-    ),
-    "lost-update": _make_rule(
-        "one of two writes did not see the other",
-        "two transactions changed a key, and one did not see the other's write (lost update)",
-    ),
-    "G0": _make_rule(
-        "dirty write", "writes took effect in contradictory orders (dirty write, or write cycle)"
-    ),
-    "G1a": _make_rule("aborted read", "a read returned a write that had failed (aborted read)"),
-    "G1b": _make_rule(
-        "intermediate read",
-        "a read saw one write of a transaction, but not its last write to that key "
-        "(intermediate read)",
-    ),
-    "G1c": _make_rule(
-        "circular information flow",
-        "transactions depend on each other's writes in a circle (circular information flow)",
-    ),
-    "G-single": _make_rule(
-        "read skew", "a transaction missed a write that it should have seen (read skew)"
-    ),
-    "G-nonadjacent": _make_rule(
-        "inconsistent snapshots",
-        "transactions saw states that contradict each other (inconsistent snapshots)",
-    ),
-    "G2-item": _make_rule("write skew", "transactions each missed what another wrote (write skew)"),
-    "long-fork": _make_rule(
-        "long fork", "two transactions saw two writes in opposite orders (long fork)"
-    ),
-    "non-monotonic-view": _make_rule(
-        "non-monotonic view",
-        "a transaction saw one write of another, and then missed a second (non-monotonic view)",
-    ),
-    "stale-read": _make_rule(
-        "stale read", "a read missed a write that had finished before it began (stale read)"
-    ),
-    "own-write-missed": _make_rule(
-        "a client missed its own write",
-        "a client did not see its own earlier write (violation of read your writes)",
-    ),
-    "lost-write": _make_rule("a lost write", "a committed write has disappeared (lost write)"),
-}
-_READ_BEFORE_WRITE = _make_rule(
-    "read of a later write", "a read returned a value before its write began (read from the future)"
-)
-# Cycles that have no pattern, but a better title than their anomaly's. The keys are the kinds of
-# their steps, which end with the last read.
-_RULES_BY_SHAPE = {
-    ("time", "wr"): _READ_BEFORE_WRITE,
-    ("session", "wr"): _READ_BEFORE_WRITE,
-    ("wr", "session", "rw"): _make_rule(
-        "a client's reads went backwards",
-        "a client saw a write, and later read an older value (violation of monotonic reads)",
-    ),
-    ("wr", "time", "rw"): _make_rule(
-        "stale read", "a read missed a write that an earlier read had already seen (stale read)"
-    ),
-    ("session", "wr", "session", "rw"): _make_rule(
-        "writes seen out of order",
-        "a client saw a write, but not the writer's earlier one (violation of monotonic writes)",
-    ),
-    ("wr", "session", "wr", "session", "rw"): _make_rule(
-        "an effect seen without its cause",
-        "a client saw a write, but not what the writer had read before it "
-        "(violation of writes follow reads)",
-    ),
-}
 ANOMALY_NAMES = frozenset(ANOMALY_RULES) | {
     cycle + suffix
     for cycle in ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
@@ -196,7 +99,7 @@ class AnomalyExplainer:
         anomaly, pattern = self.classify_cycle(steps, level)
         rule = _choose_cycle_rule(anomaly, pattern, steps)
         suspects = [step.source for step in steps if step.kind == "rw"]
-        if rule == _READ_BEFORE_WRITE:
+        if rule == READ_BEFORE_WRITE:
             suspects = [step.target for step in steps if step.kind == "wr"]
         elif pattern == "lost-write":
             suspects = [self._list_unread_appends(steps)[0].target]
@@ -330,25 +233,25 @@ def identify_cycle(violation: Violation) -> Hashable:
     return (*violation.op_names, *(edge.reason for edge in edges))
 
 
-def _choose_cycle_rule(anomaly: str, pattern: str, steps: Sequence[ProofStep]) -> ConsistencyRule:
+def _choose_cycle_rule(anomaly: str, pattern: str, steps: Sequence[ProofStep]) -> Rule:
     """Return the rule that describes a cycle best."""
     if pattern:
         return ANOMALY_RULES[pattern]
     kinds = tuple(step.kind for step in steps)
     for start in range(len(kinds)):
-        if rule := _RULES_BY_SHAPE.get(kinds[start:] + kinds[:start]):
+        if rule := RULES_BY_SHAPE.get(kinds[start:] + kinds[:start]):
             return rule
     for suffix, qualifier in ORDER_SUFFIXES.items():
         if anomaly.endswith(suffix):
             rule = ANOMALY_RULES[anomaly.removesuffix(suffix)]
-            return replace(rule, name=rule.name + qualifier)
+            return rule.reword(label=rule.label + qualifier)
     return ANOMALY_RULES[anomaly]
 
 
 def _make_violation(
     anomaly: str,
     pattern: str,
-    rule: ConsistencyRule,
+    rule: Rule,
     level: IsolationLevel,
     culprit: Call,
     *,
@@ -366,6 +269,6 @@ def _make_violation(
     """
     if level.isolation == REPEATABLE_READ:
         level = IsolationLevel(SERIALIZABLE, level.order)
-    message = f"{anomaly} ({rule.name}), so not {level.format_name(is_plain=is_plain)}"
+    message = f"{anomaly} ({rule.label}), so not {level.format_name(is_plain=is_plain)}"
     fields = {"anomaly": anomaly, "pattern": pattern or None, "level": level.name}
     return Violation(rule, message, culprit, all_keys=True, kind=anomaly, fields=fields)

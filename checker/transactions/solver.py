@@ -24,7 +24,8 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckBudget, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.transactions import graph_kernels
 from weaklink.checker.transactions.cycle_proof import CycleProof, prove_cycle
 from weaklink.checker.transactions.dependency_graph import (

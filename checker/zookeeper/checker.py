@@ -34,19 +34,17 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.violation import (
     MAX_PLOTTED_VIOLATIONS,
-    ConsistencyRule,
     Violation,
     remaining_suffix,
     result_from_violations,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, CheckStages, Detail, StagedChecker
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.zookeeper.committed_log import CommittedLog
-from weaklink.checker.zookeeper.consistency_levels import ZXID_REUSED, add_consistency_levels
+from weaklink.checker.zookeeper.consistency_levels import add_consistency_levels
 from weaklink.checker.zookeeper.order_search import check_by_search
 from weaklink.checker.zookeeper.replay.checker import LogReplayChecker
-from weaklink.checker.zookeeper.replay.sequence_numbers import SEQUENCE_NUMBER_WRONG
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
@@ -75,55 +73,6 @@ WATCH_CLAUSES = tuple(f"W{i}" for i in range(1, 7))
 CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *WATCH_CLAUSES)
 LOG_CLAUSES = ("Z7", "Z8", "Z9")
 
-WRITES_REORDERED = ConsistencyRule(
-    FindingCode.WRITES_REORDERED,
-    "write reordered",
-    "two writes took effect in the wrong order (linearizable writes)",
-    "Z1",
-)
-STALE_SYNC = ConsistencyRule(
-    FindingCode.STALE_SYNC,
-    "stale sync",
-    "a request to catch up missed a write that had been confirmed (stale sync)",
-    "Z1",
-)
-SESSION_WRITES_REORDERED = ConsistencyRule(
-    FindingCode.SESSION_WRITES_REORDERED,
-    "write reordered in its session",
-    "a client's writes took effect out of order (FIFO client order)",
-    "Z2",
-)
-OWN_WRITE_MISSED = ConsistencyRule(
-    FindingCode.OWN_WRITE_MISSED,
-    "missed its own write",
-    "a client did not see its own write (read your writes)",
-    "Z2",
-)
-NON_MONOTONIC_READ = ConsistencyRule(
-    FindingCode.NON_MONOTONIC_READ,
-    "read moved back",
-    "a client read older data than it had already seen (monotonic reads)",
-    "Z2",
-)
-NON_MONOTONIC_SYNC = ConsistencyRule(
-    FindingCode.NON_MONOTONIC_SYNC,
-    "sync moved back",
-    "a sync confirmed older data than its client had already seen (stale sync)",
-    "Z2",
-)
-FUTURE_READ = ConsistencyRule(
-    FindingCode.FUTURE_VALUE,
-    "write seen before it was called",
-    "a client saw a write that had not yet begun (future read)",
-    "Z4",
-)
-STALE_READ_AFTER_SYNC = ConsistencyRule(
-    FindingCode.STALE_READ_AFTER_SYNC,
-    "stale after sync",
-    "a client read old data, though it had asked to catch up first (stale read after sync)",
-    "Z5",
-)
-
 
 class ZooKeeperChecker(StagedChecker):
     """Checks rules Z1 to Z11 and W1 to W6.
@@ -146,11 +95,13 @@ class ZooKeeperChecker(StagedChecker):
             result = (
                 _check_by_zxid(index, budget) if index.with_zxid else check_by_search(index, budget)
             )
-            if index.log.missing_reason is not None and result.has_code(SEQUENCE_NUMBER_WRONG.code):
+            if index.log.missing_reason is not None and result.has_code(
+                FindingCode.SEQUENCE_NUMBER_WRONG
+            ):
                 # Without a log, the service may use the other numbering scheme for sequential
                 # znodes.
                 retry = _check_by_zxid(index, budget, number_by_cversion=True)
-                result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
+                result = result if retry.has_code(FindingCode.SEQUENCE_NUMBER_WRONG) else retry
             gaps = (find_watch_gap(index), _find_log_gap(index.log))
             result = replace(result, gaps=tuple(filter(None, gaps)))
             yield replace(result, omitted=(Detail.CONSISTENCY_LEVELS,))
@@ -197,7 +148,7 @@ def _check_by_zxid(
         "checked": [clause for clause in CLAUSES if clause not in unchecked],
         "not_checked": unchecked,
         "violations": count_sorted(violation.rule.clause for violation in violations),
-        "names": count_sorted(violation.rule.name for violation in violations),
+        "names": count_sorted(violation.rule.label for violation in violations),
     }
     plotted = [prepare_for_plot(violation) for violation in _select_for_plotting(violations)]
     result = result_from_violations(index.history, plotted, data, unknown_reason)
@@ -250,7 +201,7 @@ def _violation_sort_key(violation: Violation) -> tuple[int, int]:
 
 
 def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
-    return [group[0] for group in group_by(violations, lambda v: v.rule.name).values()]
+    return [group[0] for group in group_by(violations, lambda v: v.rule.label).values()]
 
 
 def _select_for_plotting(violations: Sequence[Violation]) -> list[Violation]:
@@ -300,7 +251,11 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
             proof = RequestProof(second, first)
             objection = "They are different writes, so each needs a log entry of its own."
             proof.note_shared_position(first, second, objection)
-            yield proof.build(ZXID_REUSED, message, detected_at=last_completion_line(second, first))
+            yield proof.build(
+                FindingCode.ZXID_REUSED.rule,
+                message,
+                detected_at=last_completion_line(second, first),
+            )
 
 
 def _check_real_time_order(
@@ -337,14 +292,14 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
     gap = f"{format_duration(later.call_time - first.return_time)} before"
     relation = "not after" if first_at == later_at else "before"
     if later.kind == SYNC:
-        rule = STALE_SYNC
+        rule = FindingCode.STALE_SYNC.rule
         message = (
             f"{format_request_origin(later)} returned zxid {later_at}, though "
             f"{format_request_origin(first)} {ended} "
         )
         message += f"at zxid {first_at}, {gap} the sync was called"
     else:
-        rule = WRITES_REORDERED
+        rule = FindingCode.WRITES_REORDERED.rule
         message = (
             f"{format_request_origin(later)} was committed at zxid {later_at}, {relation} "
             f"{format_request_origin(first)} "
@@ -352,10 +307,10 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
         message += f"at zxid {first_at}, though that request {ended} {gap} this write was called"
     if first.kind == SYNC and later.kind == SYNC:
         headline = "a request to catch up reached an older state than an earlier one (stale sync)"
-        rule = replace(rule, headline=headline)
+        rule = rule.reword(headline=headline)
     elif first.kind == SYNC:
         headline = "a write was ordered before a sync that had already finished (real-time order)"
-        rule = replace(rule, headline=headline)
+        rule = rule.reword(headline=headline)
     proof = RequestProof(later, first)
     proof.add_real_time(first, later)
     proof.add_zxid_order(later, first)
@@ -380,7 +335,9 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
             proof = RequestProof(req, write)
             proof.add_real_time(req, write)
             proof.add_zxid_order(write, req)
-            yield proof.build(FUTURE_READ, message, detected_at=last_completion_line(req, write))
+            yield proof.build(
+                FindingCode.FUTURE_VALUE.rule, message, detected_at=last_completion_line(req, write)
+            )
 
 
 def _check_session_order(
@@ -437,11 +394,9 @@ def _explain_older_than_session(
     )
     op_class = _operation_class(req)
     subject = "client read data" if req.kind == READ else f"{op_class} was answered"
-    rule = ConsistencyRule(
-        FindingCode.STATE_OLDER_THAN_SESSION,
-        f"{op_class} older than its session",
-        f"a {subject} from before its session began (stale {op_class})",
-        "Z2",
+    rule = FindingCode.STATE_OLDER_THAN_SESSION.rule.reword(
+        label=f"{op_class} older than its session",
+        headline=f"a {subject} from before its session began (stale {op_class})",
     )
     proof = RequestProof(req)
     opened = index.find_session_event(req.session, "opened")
@@ -500,7 +455,9 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
     proof.add_edge(write, sync, "rt", label)
     proof.add_session_order(sync, req)
     proof.add_zxid_order(req, write)
-    return proof.build(STALE_READ_AFTER_SYNC, message, detected_at=last_completion_line(req, sync))
+    return proof.build(
+        FindingCode.STALE_READ_AFTER_SYNC.rule, message, detected_at=last_completion_line(req, sync)
+    )
 
 
 def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violation:
@@ -516,27 +473,31 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
         f"zxid {newest_at}"
     )
     if req.kind == WRITE:
-        rule = SESSION_WRITES_REORDERED
+        rule = FindingCode.SESSION_WRITES_REORDERED.rule
         if newest.kind != WRITE:
             headline = (
                 f"a client's write was ordered before its earlier {_operation_class(newest)} "
                 "(FIFO client order)"
             )
-            rule = replace(rule, headline=headline)
+            rule = rule.reword(headline=headline)
         message = f"{format_request_origin(req)} was committed at zxid {at}, {contrast}"
     else:
-        rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
+        rule = (
+            FindingCode.NON_MONOTONIC_SYNC.rule
+            if req.kind == SYNC
+            else FindingCode.NON_MONOTONIC_READ.rule
+        )
         if req.kind == READ and newest.kind == SYNC:
             headline = "a client read older data than its sync had promised (stale read after sync)"
-            rule = replace(rule, headline=headline)
+            rule = rule.reword(headline=headline)
         message = f"{format_request_origin(req)} was answered from zxid {at}, {contrast}"
         if req.node is not None and newest.node is not None and req.node != newest.node:
             headline = f"on another server, {rule.headline}"
-            rule = ConsistencyRule(
-                FindingCode.NON_MONOTONIC_AFTER_MOVE, f"{rule.name} after a move", headline, "Z6"
+            rule = FindingCode.NON_MONOTONIC_AFTER_MOVE.rule.reword(
+                label=f"{rule.label} after a move", headline=headline
             )
         elif req.kind == READ and newest.kind == WRITE:
-            rule = OWN_WRITE_MISSED
+            rule = FindingCode.OWN_WRITE_MISSED.rule
     proof = RequestProof(req, newest)
     if req.position == newest.position and newest.kind == WRITE:
         objection = (

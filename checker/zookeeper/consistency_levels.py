@@ -20,11 +20,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError, call_zxid
-from weaklink.checker.base.violation import ConsistencyRule
 from weaklink.checker.interface import CheckBudget, CheckResult, Detail, Verdict
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models.register import CasRegisterModel
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper.order_search import MAX_CONFIGS, check_by_search
 from weaklink.checker.zookeeper.replay.checker import UPDATE_TYPES
 from weaklink.checker.zookeeper.request import (
@@ -52,12 +51,6 @@ WATCH_CLAUSES = frozenset({"W1", "W2", "W3", "W4", "W5", "W6"})
 ORDER_CLAUSES = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})
 REAL_TIME_CLAUSES = frozenset({"Z1", "Z4", "Z5"})
 # The only violation of Z1 after which the zxids do not define a sequential order.
-ZXID_REUSED = ConsistencyRule(
-    FindingCode.ZXID_REUSED,
-    "zxid used twice",
-    "two writes were given the same position in the log (zxid)",
-    "Z1",
-)
 MAX_FALLBACK_CONFIGS = 3000  # The search limit once the zxids have shown a violation.
 
 VALID_PHRASES = {
@@ -238,7 +231,7 @@ def _check_sequential(
     """
     violated = set(zk_result.data.get("violations", ())) - WATCH_CLAUSES
     if index.with_zxid and zk_result.verdict == Verdict.INVALID and violated <= REAL_TIME_CLAUSES:
-        if not zk_result.has_code(ZXID_REUSED.code):
+        if not zk_result.has_code(FindingCode.ZXID_REUSED):
             return CheckResult(Verdict.VALID)  # The zxid order is a legal sequential order.
     return check_by_search(
         index, budget, MAX_FALLBACK_CONFIGS if index.with_zxid else MAX_CONFIGS, real_time=False

@@ -20,11 +20,12 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
-from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.base.violation import Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.linearizability.decide.search.common import CONFIGS_PER_SLICE
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.zookeeper.request import (
     ZooKeeperCall,
     format_request_origin,
@@ -41,11 +42,6 @@ MAX_CONFIGS = 2_000_000  # About 1 GB of memory.
 MAX_MINIMIZATION_CONFIGS = 20_000  # For each attempt to leave requests out of a counterexample.
 MAX_SHOWN_REQUESTS = 12
 
-NO_VALID_ORDER = ConsistencyRule(
-    FindingCode.NO_VALID_ORDER,
-    "no order explains it",
-    "a client got a reply that no order of the requests explains (no legal order)",
-)
 
 OrderConfig = tuple[tuple[int, ...], StoreSnapshot]  # The position in each chain, and the state.
 
@@ -92,7 +88,7 @@ def check_by_search(
         "preserving each session's order"
     )
     if not real_time:  # Only the verdict and its reason are reported for this model.
-        violation = Violation(NO_VALID_ORDER, explanation, culprit)
+        violation = Violation(FindingCode.NO_VALID_ORDER.rule, explanation, culprit)
         return result_from_violations(None, [prepare_for_plot(violation)], data)
 
     explanation += " and the real-time order of updates"
@@ -116,7 +112,7 @@ def check_by_search(
             "of them differs from what the writes before it had left."
         )
         proof.notes.append("No other write in the history can explain these replies.")
-    violation = prepare_for_plot(proof.build(NO_VALID_ORDER, explanation))
+    violation = prepare_for_plot(proof.build(FindingCode.NO_VALID_ORDER.rule, explanation))
     result = result_from_violations(index.history, [violation], data)
     (anomaly,) = result.anomalies
     anomaly = replace(anomaly, proof=replace(anomaly.proof, omitted_op_count=omitted_count))

@@ -23,8 +23,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, index_first_at_least, running_max
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.leader_contact import LeaderContact
 from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall, format_request_origin
@@ -32,13 +32,6 @@ from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.history.formatting import format_zxid
-
-SESSION_EXPIRED_EARLY = ConsistencyRule(
-    FindingCode.SESSION_EXPIRED_EARLY,
-    "session ended early",
-    "the servers ended a live client's session before its timeout (early expiry)",
-    "Z9",
-)
 
 _call_time = attrgetter("call_time")
 
@@ -98,7 +91,7 @@ def find_early_expirations(
         )
         if event := index.find_session_event(session, "expired"):
             proof.events.append(event)
-        yield proof.build(SESSION_EXPIRED_EARLY, message)
+        yield proof.build(FindingCode.SESSION_EXPIRED_EARLY.rule, message)
 
 
 class _SignsOfLife:

@@ -25,8 +25,10 @@ from functools import cached_property
 from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, is_list, running_max
-from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper.request import (
     READ,
     SYNC,
@@ -50,14 +52,6 @@ from weaklink.checker.zookeeper.watch_evidence import (
 )
 from weaklink.checker.zookeeper.watch_rules import (
     DISCONNECTED,
-    EVENT_AFTER_SESSION_END,
-    EVENT_DUPLICATED,
-    EVENT_LATE,
-    EVENT_LOST,
-    EVENT_UNREQUESTED,
-    EVENT_WITHOUT_CHANGE,
-    EVENT_WRONG,
-    EVENTS_REORDERED,
     WatchTarget,
     format_change,
     format_event_verb,
@@ -282,7 +276,11 @@ class _SessionWatchChecker:
                         f"answered from zxid {format_zxid(reply.position)}"
                     )
                     proof = self._prove_lost_event(watch, position, type_, reply)
-                    yield proof.build(EVENT_LOST, message, detected_at=reply.completion_line)
+                    yield proof.build(
+                        FindingCode.WATCH_EVENT_LOST.rule,
+                        message,
+                        detected_at=reply.completion_line,
+                    )
 
     def _check_event_happened(self, event: DeliveredWatchEvent) -> Violation | None:
         """Return a violation if the event reports a change that did not happen at its zxid."""
@@ -314,9 +312,11 @@ class _SessionWatchChecker:
         )
         if happened:
             detail = f", but the znode was actually {format_event_verb(happened[0])}"
-            return self._explain_bad_event(EVENT_WRONG, proof, event, detail)
+            return self._explain_bad_event(FindingCode.WATCH_EVENT_WRONG.rule, proof, event, detail)
         detail = ", though no such change happened at that zxid"
-        return self._explain_bad_event(EVENT_WITHOUT_CHANGE, proof, event, detail)
+        return self._explain_bad_event(
+            FindingCode.WATCH_EVENT_WITHOUT_CHANGE.rule, proof, event, detail
+        )
 
     def _is_missed_change(self, event: DeliveredWatchEvent) -> bool:
         """Return whether an event reports an earlier change, which its session missed in a move.
@@ -377,14 +377,18 @@ class _SessionWatchChecker:
                 "have been sent."
             )
             detail = f", though the watch set by {format_request_origin(watch)} had already fired"
-            return self._explain_bad_event(EVENT_DUPLICATED, proof, event, detail)
+            return self._explain_bad_event(
+                FindingCode.WATCH_EVENT_DUPLICATED.rule, proof, event, detail
+            )
         proof = self._start_event_proof(event)
         proof.notes.append(
             f"Session {self._name} had set no watch for this change of {event.path}. Only a "
             "watch may cause a notification, so it should have got none."
         )
         detail = ", though the session had set no such watch"
-        return self._explain_bad_event(EVENT_UNREQUESTED, proof, event, detail)
+        return self._explain_bad_event(
+            FindingCode.WATCH_EVENT_UNREQUESTED.rule, proof, event, detail
+        )
 
     def _explain_event_after_end(self, event: DeliveredWatchEvent, close_zxid: int) -> Violation:
         """Build the violation for an event whose change follows the end of its session."""
@@ -404,7 +408,9 @@ class _SessionWatchChecker:
             f"notified of one at zxid {format_zxid(event.position)}."
         )
         detail = f", though the session had ended at zxid {ended}"
-        return self._explain_bad_event(EVENT_AFTER_SESSION_END, proof, event, detail)
+        return self._explain_bad_event(
+            FindingCode.WATCH_EVENT_AFTER_SESSION_END.rule, proof, event, detail
+        )
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
         """Build the violation for a watch event that was delivered too late.
@@ -428,7 +434,7 @@ class _SessionWatchChecker:
             "which includes that change. Clients must be notified before they see it."
         )
         proof.add_edge(op, reply, "required", label)
-        return proof.build(EVENT_LATE, message, detected_at=event.line)
+        return proof.build(FindingCode.WATCH_EVENT_LATE.rule, message, detected_at=event.line)
 
     def _explain_reordered_events(
         self, event: DeliveredWatchEvent, newer: DeliveredWatchEvent
@@ -455,7 +461,9 @@ class _SessionWatchChecker:
         evidence = [op for op, write in ((new_op, new_write), (old_op, old_write)) if write]
         proof.add_edge(second, first, "required", label, evidence)
         detail = f" only after it had been notified that {newer.description}"
-        return self._explain_bad_event(EVENTS_REORDERED, proof, event, detail)
+        return self._explain_bad_event(
+            FindingCode.WATCH_EVENTS_REORDERED.rule, proof, event, detail
+        )
 
     def _prove_lost_event(
         self, watch: ZooKeeperCall, position: int, type_: str, reply: ZooKeeperCall
@@ -565,7 +573,7 @@ class _SessionWatchChecker:
         return proof
 
     def _explain_bad_event(
-        self, rule: ConsistencyRule, proof: RequestProof, event: DeliveredWatchEvent, detail: str
+        self, rule: Rule, proof: RequestProof, event: DeliveredWatchEvent, detail: str
     ) -> Violation:
         through = f" through {event.node}" if event.node else ""
         message = f"session {self._name} was notified{through} that {event.description}{detail}"

@@ -27,7 +27,9 @@ from itertools import pairwise
 from msgspec import Struct
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, running_max
-from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper import watch_rules as rules
 from weaklink.checker.zookeeper.reply_diff import created_path, zip_sub_op_results
 from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall, format_request_origin
@@ -267,7 +269,9 @@ class SessionEvidenceChecker:
                 f"the event can have made this change of {event.path} after that watch was set."
             )
             detail = "though no such change had happened"
-            yield self._explain_event(rules.EVENT_WITHOUT_CHANGE, proof, event, detail)
+            yield self._explain_event(
+                FindingCode.WATCH_EVENT_WITHOUT_CHANGE.rule, proof, event, detail
+            )
             return
         self._earliest_causes[event.line] = change
         close_zxid = self._session.close_zxid
@@ -278,7 +282,7 @@ class SessionEvidenceChecker:
                 f"No change before {proof.name(change.write)} can have caused the event, and "
                 f"{ended}."
             )
-            rule = rules.EVENT_AFTER_SESSION_END
+            rule = FindingCode.WATCH_EVENT_AFTER_SESSION_END.rule
             yield self._explain_event(rule, proof, event, f"though {ended}")
 
     def _check_order(self) -> Iterator[Violation]:
@@ -307,7 +311,7 @@ class SessionEvidenceChecker:
             )
             newer = format_change(earlier.path, earlier.type, cause.zxid)
             detail = f"but only after it had been notified that {newer}"
-            yield self._explain_event(rules.EVENTS_REORDERED, proof, event, detail)
+            yield self._explain_event(FindingCode.WATCH_EVENTS_REORDERED.rule, proof, event, detail)
 
     def _explain_missing_event(
         self,
@@ -332,7 +336,9 @@ class SessionEvidenceChecker:
             f"{notified} its request {format_request_origin(reply)} was answered from zxid "
             f"{format_zxid(reply.position)}"
         )
-        rule = rules.EVENT_LATE if late_event else rules.EVENT_LOST
+        rule = (
+            FindingCode.WATCH_EVENT_LATE.rule if late_event else FindingCode.WATCH_EVENT_LOST.rule
+        )
         return proof.build(rule, message, detected_at=reply.completion_line)
 
     def _explain_unrequested_event(self, event: ReceivedEvent) -> Violation:
@@ -347,9 +353,11 @@ class SessionEvidenceChecker:
         )
         if watch:
             detail = f"though the watch set by {format_request_origin(watch)} had already fired"
-            return self._explain_event(rules.EVENT_DUPLICATED, proof, event, detail)
+            return self._explain_event(
+                FindingCode.WATCH_EVENT_DUPLICATED.rule, proof, event, detail
+            )
         detail = "though the session had set no such watch"
-        return self._explain_event(rules.EVENT_UNREQUESTED, proof, event, detail)
+        return self._explain_event(FindingCode.WATCH_EVENT_UNREQUESTED.rule, proof, event, detail)
 
     def _start_proof(self, event: ReceivedEvent, *calls: ZooKeeperCall | None) -> RequestProof:
         proof = RequestProof(*calls)
@@ -357,7 +365,7 @@ class SessionEvidenceChecker:
         return proof
 
     def _explain_event(
-        self, rule: ConsistencyRule, proof: RequestProof, event: ReceivedEvent, detail: str
+        self, rule: Rule, proof: RequestProof, event: ReceivedEvent, detail: str
     ) -> Violation:
         change = f"{event.path} was {rules.format_event_verb(event.type)}"
         message = f"session {self._session.name} was notified that {change}, {detail}"

@@ -1,63 +1,12 @@
-"""The rules about watch events, and the terms in which their checkers state them."""
+"""The terms in which the checkers of watch events state their rules."""
 
 from __future__ import annotations
 
-from weaklink.checker.base.violation import ConsistencyRule
-from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.request import ZooKeeperCall
 from weaklink.checker.zookeeper.tree_model import CHILD, CHILD_EVENTS, DATA_EVENTS
 from weaklink.harness.history.formatting import format_zxid
 
 DISCONNECTED = "disconnected"  # The session event of a client that may have dropped its watches.
-
-EVENT_LATE = ConsistencyRule(
-    FindingCode.WATCH_EVENT_LATE,
-    "event after reply",
-    "a client saw a change before it was notified of it (late watch event)",
-    "W1",
-)
-EVENT_DUPLICATED = ConsistencyRule(
-    FindingCode.WATCH_EVENT_DUPLICATED,
-    "event twice",
-    "a client asked for one notification, and got two (duplicate watch event)",
-    "W2",
-)
-EVENT_WRONG = ConsistencyRule(
-    FindingCode.WATCH_EVENT_WRONG,
-    "wrong event",
-    "a client was notified of the wrong kind of change (wrong watch event)",
-    "W2",
-)
-EVENTS_REORDERED = ConsistencyRule(
-    FindingCode.WATCH_EVENTS_REORDERED,
-    "events out of order",
-    "a client was notified of two changes in the wrong order (reordered watch events)",
-    "W3",
-)
-EVENT_LOST = ConsistencyRule(
-    FindingCode.WATCH_EVENT_LOST,
-    "lost watch",
-    "a client asked to be notified of a change, but never was (lost watch)",
-    "W4",
-)
-EVENT_UNREQUESTED = ConsistencyRule(
-    FindingCode.WATCH_EVENT_UNREQUESTED,
-    "event without a watch",
-    "a client got a notification that it had not asked for (unrequested watch event)",
-    "W5",
-)
-EVENT_WITHOUT_CHANGE = ConsistencyRule(
-    FindingCode.WATCH_EVENT_WITHOUT_CHANGE,
-    "event without a change",
-    "a client was notified of a change that had not happened (spurious watch event)",
-    "W5",
-)
-EVENT_AFTER_SESSION_END = ConsistencyRule(
-    FindingCode.WATCH_EVENT_AFTER_SESSION_END,
-    "event after its session's end",
-    "a client was notified of a change after its session had ended (expired watch)",
-    "W6",
-)
 
 WatchTarget = tuple[str, tuple[str, ...]]  # A path, and DATA_EVENTS or CHILD_EVENTS.
 

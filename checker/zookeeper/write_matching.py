@@ -17,9 +17,10 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import call_zxid, group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import QuotedLogEntry
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper.committed_log import CommittedEntry, CommittedLog, merge_node_logs
 from weaklink.checker.zookeeper.request import (
     ADMIN_OPS,
@@ -46,43 +47,6 @@ ENTRY_TYPES_BY_OP = {
 }
 DEFINITE_TREE_ERRORS = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})
 NOT_APPLIED_ERRORS = LOGGED_ERRORS | {"unavailable"}
-
-ACKNOWLEDGED_WRITE_LOST = ConsistencyRule(
-    FindingCode.ACKNOWLEDGED_WRITE_LOST,
-    "acknowledged write lost",
-    "a write was confirmed, but the servers did not keep it (lost write)",
-    "Z8",
-)
-SESSION_WRITE_SKIPPED = ConsistencyRule(
-    FindingCode.SESSION_WRITE_SKIPPED,
-    "session continued after a lost write",
-    "a client's write was lost, but its later writes were applied (FIFO client order)",
-    "Z2",
-)
-FAILED_WRITE_VISIBLE = ConsistencyRule(
-    FindingCode.FAILED_WRITE_VISIBLE,
-    "failed write took effect",
-    "a write took effect, though it was rejected (aborted write)",
-    "Z3",
-)
-LOGS_DIVERGED = ConsistencyRule(
-    FindingCode.LOGS_DIVERGED,
-    "logs disagree",
-    "two servers committed different changes at the same place in their logs (divergence)",
-    "Z7",
-)
-LOG_EPOCH_DECREASED = ConsistencyRule(
-    FindingCode.LOG_EPOCH_DECREASED,
-    "epoch went back",
-    "the log goes back to the period of an earlier leader (epoch)",
-    "Z7",
-)
-LOG_ZXID_REUSED = ConsistencyRule(
-    FindingCode.LOG_ZXID_REUSED,
-    "zxid used twice in the log",
-    "two entries of the log have the same position (zxid)",
-    "Z7",
-)
 
 
 class ZooKeeperHistoryIndex:
@@ -187,7 +151,9 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
             entry_a.quote(node_a, _format_hidden_differences(entry_a, entry_b)),
             entry_b.quote(node_b, _format_hidden_differences(entry_b, entry_a)),
         ]
-        yield _make_log_violation(LOGS_DIVERGED, message, (entry_a, entry_b), quotes, notes, index)
+        yield _make_log_violation(
+            FindingCode.LOGS_DIVERGED.rule, message, (entry_a, entry_b), quotes, notes, index
+        )
     for previous, entry in pairwise(log.entries):
         if entry.term < previous.term or entry.position <= previous.position:
             message = (
@@ -206,15 +172,15 @@ def _explain_log_regression(
     quotes = [item.quote(remark=f"in epoch {item.term}") for item in (previous, entry)]
     notes = []
     if entry.term < previous.term:
-        rule = LOG_EPOCH_DECREASED
+        rule = FindingCode.LOG_EPOCH_DECREASED.rule
         notes.append(
             f"Each new leader begins a higher epoch. So entry {entry.index} must be in epoch "
             f"{previous.term} or later, but it is in epoch {entry.term}."
         )
     else:
-        rule = LOG_ZXID_REUSED
+        rule = FindingCode.LOG_ZXID_REUSED.rule
         if entry.position < previous.position:
-            rule = replace(rule, headline="the positions in the log go backward (zxid)")
+            rule = rule.reword(headline="the positions in the log go backward (zxid)")
         notes.append(
             f"Entry {entry.index} comes later, so its zxid must be higher than "
             f"{format_zxid(previous.position)}. It is {format_zxid(entry.position)}."
@@ -249,7 +215,9 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
             proof.notes.append(f"Instead, {reason}.")
             # If a new leader dropped the write, the next fault explains the change of leader.
             lost_write = req if log.is_superseded(req.position) else None
-            yield proof.build(ACKNOWLEDGED_WRITE_LOST, message, lost_write=lost_write)
+            yield proof.build(
+                FindingCode.ACKNOWLEDGED_WRITE_LOST.rule, message, lost_write=lost_write
+            )
         elif req.is_failed and req.code in NOT_APPLIED_ERRORS and req.f not in ("write", "cas"):
             entry = _entry_at_reported_zxid(req, log) or log.find_request_entry(
                 req.session, req.seq
@@ -268,7 +236,7 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
                 proof.notes.append(
                     f"The entry shown is {proof.name(req)}. It records no error, so it was applied."
                 )
-                yield proof.build(FAILED_WRITE_VISIBLE, message)
+                yield proof.build(FindingCode.FAILED_WRITE_VISIBLE.rule, message)
     if log.is_complete:
         numbered = (req for req in writes if req.session is not None and req.seq)
         for session_writes in group_by(numbered, lambda req: req.session).values():
@@ -359,7 +327,7 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
                 f"servers had to apply {proof.name(req)} first, or else drop both."
             )
             line = last_completion_line(req, later)
-            yield proof.build(SESSION_WRITE_SKIPPED, message, detected_at=line)
+            yield proof.build(FindingCode.SESSION_WRITE_SKIPPED.rule, message, detected_at=line)
 
 
 def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
@@ -404,7 +372,7 @@ def _format_hidden_differences(entry: CommittedEntry, other: CommittedEntry) -> 
 
 
 def _make_log_violation(
-    rule: ConsistencyRule,
+    rule: Rule,
     message: str,
     entries: Sequence[CommittedEntry],
     quotes: Sequence[QuotedLogEntry],

@@ -1,4 +1,4 @@
-"""Write the references of commands and plan keys. `make reference` runs this module.
+"""Write the references of commands, plan keys and verdict codes. `make reference` runs this module.
 
 The pages in docs/ describe the harness alone, and those in apps/docs/ what applications add to it.
 They are checked in, so that they can be read in the repository without a build.
@@ -10,15 +10,21 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from pkgutil import resolve_name
 
 from docs.site.additions import format_additions
 from docs.site.cli_reference import format_cli_reference
+from docs.site.code_reference import update_code_tables
 from docs.site.plan_reference import format_plan_reference
 from docs.site.shared_rows import link_repeated_rows, move_common_rows
 
 ROOT = Path(__file__).parents[2]
 MARKER = "<!-- `make reference` generates the rest of this page from the code. -->"
 _CHAPTERS_WITH_COMMON_ROWS = {"plan-keys.md": ("Systems", "Workloads", "Faults")}
+_CODES_BY_PAGE = {
+    ROOT / "docs/reference/codes.md": "weaklink.checker.proof.codes:FindingCode",
+    ROOT / "apps/docs/reference/codes.md": "weaklink.apps.codes:AppFindingCode",
+}
 # Modules read the registrations when they are imported, so this needs a new interpreter.
 _PRINT_HARNESS_REFERENCES = """
 import json
@@ -53,11 +59,22 @@ def render_pages() -> dict[Path, str]:
     }
 
 
+def render_code_pages() -> dict[Path, str]:
+    """Return each page of codes, with newly generated tables of verdict codes."""
+    return {
+        path: update_code_tables(
+            path.read_text(encoding="utf-8"), [code.rule for code in resolve_name(codes)]
+        )
+        for path, codes in _CODES_BY_PAGE.items()
+        if path.exists()  # Applications are optional.
+    }
+
+
 def _read_introduction(page: Path) -> str:
     text = page.read_text(encoding="utf-8")
     return text[: text.index(MARKER)]
 
 
 if __name__ == "__main__":
-    for path, text in render_pages().items():
+    for path, text in (render_pages() | render_code_pages()).items():
         path.write_text(text, encoding="utf-8")

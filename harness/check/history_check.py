@@ -49,7 +49,8 @@ from weaklink.checker.lookup import (
     suggest_level_options,
 )
 from weaklink.checker.models.base import Model
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.selection import CheckOptions, adapt_history, build_checker
 from weaklink.harness.base.durations import SECOND, Nanos

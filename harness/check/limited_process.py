@@ -26,7 +26,8 @@ from weaklink.checker.base.budget import (
     wall_clock_limit,
 )
 from weaklink.checker.base.limited_check import OUT_OF_MEMORY
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.check.descendants import DescendantProcesses
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from weaklink.checker.interface import Checker, CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run import node_reports
 from weaklink.checker.run.availability import AvailabilityChecker

@@ -10,7 +10,7 @@ from textwrap import wrap
 from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict, format_log_excerpts
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.analysis.antithesis_assertions import (
     AssertionCoverage,
     find_uncovered_assertions,

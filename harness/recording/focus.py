@@ -11,7 +11,8 @@ from msgspec import Struct
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.durations import HOUR, MS, US, Nanos
 from weaklink.harness.clients.read_ops import is_read

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots import anomaly as picture, replicas

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.harness.report.broken_rules import get_broken_rule
+from weaklink.harness.report.proof_text import get_broken_rule
 
 _DEFINITIONS = {
     "zxid": (

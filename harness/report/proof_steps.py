@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.history.formatting import (
     READ_OPS,

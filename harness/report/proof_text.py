@@ -7,7 +7,9 @@ from collections.abc import Collection
 from msgspec import Struct
 
 from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.codes import find_rule
 from weaklink.checker.proof.proof import CONFLICT, ProofEdge
+from weaklink.checker.proof.transaction_rules import state_transaction_rule
 from weaklink.harness.base.text import join_with_conjunction, sanitize_line
 from weaklink.harness.history.formatting import format_call_label
 from weaklink.harness.history.history import Call
@@ -126,3 +128,13 @@ def format_conclusion(anomaly: Anomaly) -> str:
     names = anomaly.proof.names
     path = " → ".join(names[statement.source.op] for statement in (*cycle, cycle[0]))
     return f"Each must precede the next, which is impossible: {path}."
+
+
+def get_broken_rule(anomaly: Anomaly) -> str:
+    """Return the rule in a few sentences, or "" if the anomaly's code has no single rule."""
+    if anomaly.finding is None:
+        return ""
+    if anomaly.proof.cites_micro_ops:
+        return state_transaction_rule(anomaly, str(anomaly.finding.details["level"]))
+    rule = find_rule(anomaly.finding.code)
+    return rule.statement if rule else ""

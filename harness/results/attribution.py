@@ -14,7 +14,8 @@ from msgspec import Struct
 
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.findings import FindingCode, find_crash_time
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import find_crash_time
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
 from weaklink.harness.base.durations import Nanos

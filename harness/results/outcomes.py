@@ -9,8 +9,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, Detail, LogExcerpt, Verdict, apply_gaps
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import PartialLinearization
-from weaklink.checker.proof.findings import Finding, FindingCode, list_remedies
+from weaklink.checker.proof.findings import Finding, list_remedies
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN

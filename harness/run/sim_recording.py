@@ -8,7 +8,7 @@ from pathlib import Path
 
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError

@@ -15,7 +15,7 @@ from weaklink.apps.services.checkers.evidence import DeclaredOperation
 from weaklink.apps.services.checkers.operation_assertions import OperationAssertionChecker
 from weaklink.apps.services.properties.syntax import QueryProperty
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history.op import FAIL, INFO
 from weaklink.harness.results.outcomes import EVIDENCE_CHECK
 from weaklink.harness.run.smoke import SmokeChecker, SmokeStep, attach_traces, convert_check_result

@@ -27,8 +27,9 @@ from weaklink.apps.services.checkers.recovery_findings import (
     is_held_by_delay,
     may_be_idle_by_design,
 )
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.recovery import (
@@ -165,7 +166,7 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
             data["warning"] = f"{details}. Set `recovery_time` to the longest acceptable time"
             return None
         headline = message if final_failures else f"the system {message}"
-        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", headline)
+        rule = FindingCode.RECOVERED_LATE.rule.reword(headline=headline)
         return Violation(
             rule,
             f"{details}. Increase `recovery_time` if that is acceptable",
@@ -241,7 +242,7 @@ class ApplicationAvailabilityChecker(AvailabilityChecker):
             elif refusing := analysis.list_refusing_nodes():
                 yield explain_outage_after_corruption(message, refusing)
             else:
-                rule = ConsistencyRule(AppFindingCode.RECOVERED_PARTLY, "lasting errors", message)
+                rule = AppFindingCode.RECOVERED_PARTLY.rule.reword(headline=message)
                 yield Violation(rule, message, fields={"time_ns": undeclared[0].time})
         yield from gaps
 

@@ -12,7 +12,8 @@ from weaklink.apps.services.operation_report import (
     INCOMPARABLE,
     get_operation_report,
 )
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import History

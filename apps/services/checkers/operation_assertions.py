@@ -27,10 +27,11 @@ from weaklink.apps.services.operation_report import (
     get_operation_report,
 )
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.base.violation import Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import BaseFindingCode, Finding
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap
+from weaklink.checker.proof.rules import BaseFindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
@@ -391,7 +392,7 @@ def _explain_assertions(failed: Sequence[Call]) -> Violation:
     name = first.invoke.f
     detail = str(first.last_op.error[-1])
     headline = f"an assertion in `{name}` failed: {detail}"
-    rule = ConsistencyRule(AppFindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
+    rule = AppFindingCode.OPERATION_ASSERTION_FAILED.rule.reword(headline=headline)
     message = f"{detail} (assertions failed in {pluralize(len(failed), 'operation')})"
     return Violation(rule, message, first, fields={"operation": name})
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.operation_report import get_operation_report
-from weaklink.checker.proof.findings import BaseFindingCode, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import BaseFindingCode
 from weaklink.harness.clients.request_codes import NO_ROWS
 from weaklink.harness.history.op import OK, Op
 

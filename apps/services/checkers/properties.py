@@ -43,7 +43,7 @@ from weaklink.apps.services.properties.watch_periods import (
     progress_timeout,
 )
 from weaklink.checker.base.op_queries import filter_calls
-from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.base.violation import Violation, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
@@ -306,7 +306,7 @@ class PropertyChecker:
         if evaluation.node:
             cause += f" on {evaluation.node}"
             headline += f" on {evaluation.node}"
-        rule = ConsistencyRule(failure.code, failure.label, headline)
+        rule = failure.code.rule.reword(label=failure.label, headline=headline)
 
         related = _find_related_calls(history.calls, failure)
         if failure.related_values:

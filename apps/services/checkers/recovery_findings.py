@@ -13,8 +13,9 @@ from weaklink.apps.services.checkers.recovery_analysis import (
     RecoveryAnalysis,
     RequestGroup,
 )
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.recovery import MORE_REQUESTS_REMEDY
 from weaklink.harness.analysis.outages import Outage
@@ -134,7 +135,7 @@ def explain_permanent_disruption(
     )
     if watched:
         message += f" (watched for {watched // SECOND} s)"
-    rule = ConsistencyRule(code, name, f"the system {name}: {message}")
+    rule = code.rule.reword(label=name, headline=f"the system {name}: {message}")
     return Violation(rule, f"{message}, though {context}", fields=fields)
 
 

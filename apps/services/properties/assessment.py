@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from weaklink.apps.codes import AppFindingCode
 from weaklink.apps.services.properties.query_types import QueryFailure
-from weaklink.checker.proof.findings import BaseFindingCode
+from weaklink.checker.proof.rules import BaseFindingCode
 
 
 class AssessmentStatus(Enum):

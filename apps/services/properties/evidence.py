@@ -16,7 +16,8 @@ from weaklink.apps.services.properties.syntax import (
     QueryProperty,
 )
 from weaklink.apps.services.properties.values import equality_key
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.clients.requests import RequestKind
 
 _CAPTURE_REMEDY = (

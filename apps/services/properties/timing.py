@@ -22,7 +22,7 @@ from weaklink.apps.services.properties.syntax import (
     format_duration_setting,
 )
 from weaklink.apps.services.properties.watch_periods import progress_timeout
-from weaklink.checker.proof.findings import BaseFindingCode
+from weaklink.checker.proof.rules import BaseFindingCode
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.

@@ -10,9 +10,8 @@ import pytest
 
 from tests.support.code_usage import list_reported_codes
 from tests.support.paths import ROOT, list_source_files
-from tests.unit.checker.proof.test_findings import check_findings_are_documented
 from weaklink.apps.codes import AppErrorCode, AppFindingCode, AppGapCode, AppNoteCode
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -36,10 +35,6 @@ def test_every_code_is_reported() -> None:
 def test_no_code_is_also_a_code_of_the_harness() -> None:
     own = {code for enum in ENUMS for code in enum}
     assert own & {*FindingCode, *GapCode, *ErrorCode, *NoteCode} == set()
-
-
-def test_reference_lists_each_finding_with_its_identifying_fields() -> None:
-    check_findings_are_documented(AppFindingCode, PAGE)
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,8 @@ from weaklink.checker.linearizability.decide.scheduler import (
 )
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.sizes import format_size
 

@@ -19,7 +19,7 @@ from weaklink.checker.linearizability.encode.operations import (
     select_ops,
 )
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.proof import OTHER_VALUE, ProofEdge
 from weaklink.harness.history.formatting import WRITE_OPS
 from weaklink.harness.history.values import values_equal

@@ -24,7 +24,7 @@ from weaklink.checker.linearizability.prove.objects import registers
 from weaklink.checker.linearizability.prove.start_states import HistoryCuts
 from weaklink.checker.linearizability.prove.story import is_valid_without
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history.formatting import REMOVAL_OPS
 
 NEIGHBOR_COUNT = 5  # Of the operations before the violation, and of those that overlap it.

@@ -20,7 +20,7 @@ from weaklink.checker.linearizability.prove.counterexample import (
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.models import lock
 from weaklink.checker.models.base import Model
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.text import pluralize
 
 _COUNTED_MODELS = (

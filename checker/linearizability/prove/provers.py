@@ -64,8 +64,9 @@ from weaklink.checker.linearizability.prove.subset.required_responses import (
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
 from weaklink.checker.models.collections import CollectionModel, SetModel
 from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import PartialLinearization
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.proof import Proof, make_vertices
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import values_equal

@@ -37,7 +37,6 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     add_note,
     format_at_zxid,
@@ -46,29 +45,14 @@ from weaklink.checker.base.violation import (
     result_with_counts,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import ClientPeriod
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper.recipes.lock_progress import find_exempt_spans
 from weaklink.harness.base.durations import format_duration, format_time, parse_duration
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
-
-ENTERED_EARLY = ConsistencyRule(
-    FindingCode.BARRIER_ENTERED_EARLY,
-    "began before all had entered",
-    "a client passed the barrier before all had reached it (early entry)",
-)
-LEFT_EARLY = ConsistencyRule(
-    FindingCode.BARRIER_LEFT_EARLY,
-    "left before all had finished",
-    "a client left the barrier before all had finished (early exit)",
-)
-ROUNDS_OVERLAP = ConsistencyRule(
-    FindingCode.BARRIER_ROUNDS_OVERLAP,
-    "rounds overlap",
-    "a client began a barrier's next round while another was still in the last (overlap)",
-)
 
 
 class BarrierMember(Struct):
@@ -268,7 +252,7 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
             proof = _prove_late_entry(enter, start_zxid, last)
         else:
             continue
-        yield proof.build(ENTERED_EARLY, message)
+        yield proof.build(FindingCode.BARRIER_ENTERED_EARLY.rule, message)
 
 
 def _prove_absent_participant(enter: Call, late: Call | None, participant: int) -> ProofBuilder:
@@ -333,7 +317,9 @@ def _find_early_exits(round_: BarrierRound) -> Iterator[Violation]:
                 f"{format_process(other.enter)}, which had entered at zxid "
                 f"{format_zxid(_entry_zxid(other.enter))},"
             )
-            yield _explain_premature_call(LEFT_EARLY, message, leave, call_zxid(leave), other)
+            yield _explain_premature_call(
+                FindingCode.BARRIER_LEFT_EARLY.rule, message, leave, call_zxid(leave), other
+            )
 
 
 def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
@@ -353,7 +339,11 @@ def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
                     f"round {_round_and_participant(other.enter)[0]}: the latter"
                 )
                 yield _explain_premature_call(
-                    ROUNDS_OVERLAP, message, member.enter, start_zxid, other
+                    FindingCode.BARRIER_ROUNDS_OVERLAP.rule,
+                    message,
+                    member.enter,
+                    start_zxid,
+                    other,
                 )
         earlier += round_.members
         latest = max(latest, *(member.last_active_zxid for member in round_.members))
@@ -376,7 +366,7 @@ def _find_unfinished_member(
 
 
 def _explain_premature_call(
-    rule: ConsistencyRule, message: str, call: Call, position: int, other: BarrierMember
+    rule: Rule, message: str, call: Call, position: int, other: BarrierMember
 ) -> Violation:
     """Build the violation for a client that passed a barrier too early.
 
@@ -474,7 +464,7 @@ class BarrierProgressChecker:
             f"the barrier was stuck for {format_duration(longest)}, though there was no fault "
             "(liveness)"
         )
-        rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
+        rule = FindingCode.NO_PROGRESS.rule.reword(headline=headline)
         proof = ProofBuilder(call, *others)
         proof.notes.append(
             f"This barrier has {self._size} participants. By {format_time(start)}, all of them "

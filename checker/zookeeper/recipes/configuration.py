@@ -36,37 +36,24 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_at_zxid,
     format_process,
     result_with_counts,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 
-CONFIG_MIXED = ConsistencyRule(
-    FindingCode.CONFIG_MIXED,
-    "mixed configuration",
-    "a client read a mix of different configurations (torn read)",
+UNWRITTEN_CONFIG = FindingCode.UNWRITTEN_VALUE.rule.reword(
+    label="configuration never written",
+    headline="a client read a configuration that no client had written (unwritten value)",
 )
-UNWRITTEN_CONFIG = ConsistencyRule(
-    FindingCode.UNWRITTEN_VALUE,
-    "configuration never written",
-    "a client read a configuration that no client had written (unwritten value)",
-)
-STALE_CONFIG = ConsistencyRule(
-    FindingCode.NON_MONOTONIC_READ,
-    "older configuration",
-    "a client read an outdated configuration (stale read)",
-)
-CONFIG_NOT_READY = ConsistencyRule(
-    FindingCode.CONFIG_NOT_READY,
-    "configuration not ready yet",
-    "a client read a configuration before it was ready (dirty read)",
+STALE_CONFIG = FindingCode.NON_MONOTONIC_READ.rule.reword(
+    label="older configuration", headline="a client read an outdated configuration (stale read)"
 )
 
 MAX_SHOWN_CONFIGS = 3  # Configurations to name for a mixed read.
@@ -234,7 +221,9 @@ def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
     written = [writes[value] for value in parts if as_int(value) in writes]
     written = [call for call in written if not call.is_failed]
     if written:
-        return _prove_partial_read(read, written[0], None).build(CONFIG_NOT_READY, message)
+        return _prove_partial_read(read, written[0], None).build(
+            FindingCode.CONFIG_NOT_READY.rule, message
+        )
     proof = ProofBuilder(read)
     proof.notes.append(
         "The writer puts its configuration's number into every part, and only then marks it as "
@@ -245,7 +234,7 @@ def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
         f"{proof.name(read)} had to return a number in each of its {len(parts)} parts, or not "
         f"succeed. It succeeded with {parts.count(None)} of them empty."
     )
-    return proof.build(CONFIG_NOT_READY, message)
+    return proof.build(FindingCode.CONFIG_NOT_READY.rule, message)
 
 
 def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
@@ -263,7 +252,9 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
         f"include {parts}, so {format_process(newest_write)} was writing configuration {newest} "
         "during the read, and the reader did not retry"
     )
-    return _prove_partial_read(read, newest_write, min(seen)).build(CONFIG_MIXED, message)
+    return _prove_partial_read(read, newest_write, min(seen)).build(
+        FindingCode.CONFIG_MIXED.rule, message
+    )
 
 
 def _check_session_order(
@@ -354,4 +345,4 @@ def _check_zxid_order(
                 _add_reads_from(proof, write, read)
             else:
                 _add_older_config(proof, write, read)
-            yield proof.build(CONFIG_NOT_READY, message)
+            yield proof.build(FindingCode.CONFIG_NOT_READY.rule, message)

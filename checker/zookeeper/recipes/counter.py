@@ -34,7 +34,6 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_at_zxid,
     format_keyed_object,
@@ -42,24 +41,10 @@ from weaklink.checker.base.violation import (
     result_with_counts,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
+from weaklink.checker.proof.rules import Rule
 from weaklink.harness.history.history import Call, History
-
-LOST_UPDATE = ConsistencyRule(
-    FindingCode.LOST_UPDATE,
-    "lost update",
-    "an acknowledged increment is missing from the counter (lost update)",
-)
-COUNTER_DECREASED = ConsistencyRule(
-    FindingCode.COUNTER_DECREASED,
-    "counter went back",
-    "the counter went back to an earlier value (monotonicity)",
-)
-COUNTER_TOO_HIGH = ConsistencyRule(
-    FindingCode.COUNTER_TOO_HIGH,
-    "counted twice",
-    "the counter is higher than its increments allow (duplicate update)",
-)
 
 
 class CounterRecipeChecker:
@@ -153,7 +138,7 @@ def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
                     f"After {proof.name(target)}, it would have found at least {value}."
                 )
                 proof.add_edge(source, target, "rw", label)
-            yield proof.build(LOST_UPDATE, message)
+            yield proof.build(FindingCode.LOST_UPDATE.rule, message)
 
 
 def _is_duplicate(call: Call, other: Call) -> bool:
@@ -222,11 +207,11 @@ def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
     return may_grow and _counter_value(call) > _counter_value(earlier)
 
 
-def _select_regression_rule(call: Call, earlier: Call) -> ConsistencyRule:
+def _select_regression_rule(call: Call, earlier: Call) -> Rule:
     """Return the rule that a call violates if its value cannot follow that of `earlier`."""
     if call.invoke.f == "read" and _counter_value(call) < _counter_value(earlier):
-        return LOST_UPDATE
-    return COUNTER_DECREASED
+        return FindingCode.LOST_UPDATE.rule
+    return FindingCode.COUNTER_DECREASED.rule
 
 
 def _add_value_order(proof: ProofBuilder, first: Call, second: Call) -> None:
@@ -303,4 +288,4 @@ def _explain_extra_increment(
         f"So the counter could not have reached {value}, yet {proof.name(observer)} returned "
         f"{_counter_value(observer)}."
     )
-    return proof.build(COUNTER_TOO_HIGH, message)
+    return proof.build(FindingCode.COUNTER_TOO_HIGH.rule, message)

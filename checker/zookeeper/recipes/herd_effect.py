@@ -14,14 +14,9 @@ from weaklink.checker.base.op_queries import (
     result_int_field,
     sort_by_completion,
 )
-from weaklink.checker.base.violation import (
-    ConsistencyRule,
-    Violation,
-    format_process,
-    result_from_violations,
-)
+from weaklink.checker.base.violation import Violation, format_process, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
@@ -77,7 +72,7 @@ class HerdEffectChecker:
         headline = (
             f"the lock woke its waiters {wakeups:,} times for {attempts:,} acquires (herd effect)"
         )
-        rule = ConsistencyRule(FindingCode.HERD_EFFECT, "woken most often", headline)
+        rule = FindingCode.HERD_EFFECT.rule.reword(headline=headline)
         events = [
             event
             for event in history.observations(WATCH)
@@ -142,7 +137,7 @@ class LockMessageCountChecker:
             f"{events} watch events, {requests + events} messages in all, not {expected}"
         )
         headline = f"the lock needed {requests + events:,} messages, not {expected:,}"
-        rule = ConsistencyRule(FindingCode.WRONG_MESSAGE_COUNT, "messages", headline)
+        rule = FindingCode.WRONG_MESSAGE_COUNT.rule.reword(headline=headline)
         return result_from_violations(history, [Violation(rule, message, fields=data)], data)
 
 
@@ -201,7 +196,7 @@ class CounterRetryChecker:
             f"expected an even number from {2 * n} to {max_request_count(n)}"
         )
         headline = f"{n} increments needed an unexpected number of requests: {requests:,}"
-        rule = ConsistencyRule(FindingCode.WRONG_MESSAGE_COUNT, "requests", headline)
+        rule = FindingCode.WRONG_MESSAGE_COUNT.rule.reword(label="requests", headline=headline)
         return result_from_violations(history, [Violation(rule, text, fields=data)], data)
 
 

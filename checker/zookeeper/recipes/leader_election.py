@@ -22,14 +22,9 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import call_zxid, find_regressions
 from weaklink.checker.base.proof_builder import ProofBuilder
-from weaklink.checker.base.violation import (
-    ConsistencyRule,
-    Violation,
-    format_at_zxid,
-    format_process,
-)
+from weaklink.checker.base.violation import Violation, format_at_zxid, format_process
 from weaklink.checker.interface import CheckBudget, CheckResult
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper.recipes import lock
 from weaklink.checker.zookeeper.recipes.tenures import (
     LEADER_VOCABULARY,
@@ -41,17 +36,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-
-OLDER_LEADER_ELECTED = ConsistencyRule(
-    FindingCode.OLDER_LEADER_ELECTED,
-    "older leader after a newer one",
-    "a candidate became the leader after a newer one, out of turn (election order)",
-)
-LEADER_OUTLIVED_SESSION = ConsistencyRule(
-    FindingCode.LEADER_OUTLIVED_SESSION,
-    "led after its session had ended",
-    "a leader kept writing after its session had ended (stale leader)",
-)
 
 
 class LeaderElectionChecker:
@@ -124,7 +108,7 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
         else:
             proof.add_log_order(first, second)
             lock.add_token_order(proof, second, first)
-        yield proof.build(OLDER_LEADER_ELECTED, message)
+        yield proof.build(FindingCode.OLDER_LEADER_ELECTED.rule, message)
 
 
 def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
@@ -153,7 +137,9 @@ def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
                 f"So the client had to stop leading, and give up {proof.name(call)}. Instead it "
                 f"sent that write with the token from {proof.name(term.acquire)}, and succeeded."
             )
-            yield lock.explain_lost_session(proof, term, call, LEADER_OUTLIVED_SESSION, message)
+            yield lock.explain_lost_session(
+                proof, term, call, FindingCode.LEADER_OUTLIVED_SESSION.rule, message
+            )
 
 
 def _failed_as_non_leader(call: Call) -> bool:

@@ -38,7 +38,6 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     result_from_violations,
@@ -46,7 +45,8 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.interface import CheckBudget, CheckResult
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper.recipes.client_pauses import find_client_pauses
 from weaklink.checker.zookeeper.recipes.tenures import (
     LOCK_VOCABULARY,
@@ -61,17 +61,6 @@ from weaklink.harness.base.durations import format_time
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-
-TOKEN_REUSED = ConsistencyRule(
-    FindingCode.TOKEN_REUSED,
-    "token reused",
-    "two lock holders were given the same number (fencing token)",
-)
-TOKEN_NOT_INCREASING = ConsistencyRule(
-    FindingCode.TOKEN_NOT_INCREASING,
-    "token went back",
-    "a later lock holder was given a lower number (fencing token)",
-)
 
 
 def is_fenced(call: Call) -> bool:
@@ -217,7 +206,7 @@ def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
                 f"{proof.name(a)} and {proof.name(b)} began two different turns. Whichever came "
                 f"second needed a higher token than the other, but both got {token}."
             )
-            yield proof.build(TOKEN_REUSED, message)
+            yield proof.build(FindingCode.TOKEN_REUSED.rule, message)
 
 
 def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
@@ -242,7 +231,7 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
             proof = ProofBuilder(later, earlier)
             proof.add_real_time(earlier, later)
             add_token_order(proof, later, earlier)
-            yield proof.build(TOKEN_NOT_INCREASING, message)
+            yield proof.build(FindingCode.TOKEN_NOT_INCREASING.rule, message)
 
 
 def add_token_order(proof: ProofBuilder, older: Call, newer: Call) -> None:
@@ -331,7 +320,7 @@ def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
         )
         headline = "a client took the lock while another was ahead of it in line (mutual exclusion)"
         yield proof.build(
-            replace(vocab.two_holders_rule, name="out of turn", headline=headline), message
+            vocab.two_holders_rule.reword(label="out of turn", headline=headline), message
         )
 
 
@@ -408,7 +397,7 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
 
 
 def explain_lost_session(
-    proof: ProofBuilder, tenure: LockTenure, write: Call, rule: ConsistencyRule, message: str
+    proof: ProofBuilder, tenure: LockTenure, write: Call, rule: Rule, message: str
 ) -> Violation:
     """Build the violation for a former holder's `write`, with its pauses and its session's end."""
     pauses = find_client_pauses(

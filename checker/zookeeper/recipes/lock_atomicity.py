@@ -14,14 +14,13 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     format_process,
     result_from_violations,
     total_suffix,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper.recipes.tenures import parse_tenures
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
@@ -92,11 +91,7 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
             f"{interrupted.invoke.value} to {values.count(interrupted.invoke.value)} of "
             f"{len(values)} znodes, and no client repaired the partial update"
         )
-    rule = ConsistencyRule(
-        FindingCode.PARTIAL_UPDATE_VISIBLE,
-        "partial update visible",
-        "a client that held the lock saw half of an update (atomicity)",
-    )
+    rule = FindingCode.PARTIAL_UPDATE_VISIBLE.rule
     return _prove_partial_update(read, writers).build(rule, message).with_rule_name
 
 

@@ -19,10 +19,10 @@ from weaklink.checker.base.op_queries import (
     ok_calls,
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
-from weaklink.checker.base.violation import ConsistencyRule, format_process, result_from_violations
+from weaklink.checker.base.violation import format_process, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import ClientPeriod
-from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper.recipes.tenures import (
     LOCK_VOCABULARY,
     RecipeVocabulary,
@@ -92,7 +92,7 @@ class LockProgressChecker:
             f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no "
             "fault (liveness)"
         )
-        rule = ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline)
+        rule = FindingCode.NO_PROGRESS.rule.reword(headline=headline)
         proof = self._prove_idle_lock(history, call, start, end)
         label = f"{self._vocab.no_progress} for {format_duration(end - start)}"
         violation = proof.build(

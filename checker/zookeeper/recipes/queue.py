@@ -22,8 +22,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from msgspec.structs import replace
-
 from weaklink.checker.base.op_queries import (
     as_int,
     call_zxid,
@@ -38,7 +36,6 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import (
-    ConsistencyRule,
     Violation,
     add_note,
     format_at_zxid,
@@ -48,50 +45,34 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.interface import CheckBudget, CheckResult
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 
-DUPLICATE_DELIVERY = ConsistencyRule(
-    FindingCode.DUPLICATE_DELIVERY,
-    "taken twice",
-    "the queue delivered an item twice (duplicate delivery)",
+UNEXPECTED_ITEM = FindingCode.ELEMENT_UNEXPECTED.rule.reword(
+    label="item never enqueued",
+    headline="the queue delivered an item that had not been put into it (unexpected item)",
 )
-UNEXPECTED_ITEM = ConsistencyRule(
-    FindingCode.ELEMENT_UNEXPECTED,
-    "item never enqueued",
-    "the queue delivered an item that had not been put into it (unexpected item)",
-)
-PREMATURE_ITEM = replace(
-    UNEXPECTED_ITEM,
-    name="taken before it was put",
+PREMATURE_ITEM = UNEXPECTED_ITEM.reword(
+    label="taken before it was put",
     headline="the queue delivered an item before it had been put into it (unexpected item)",
 )
-REJECTED_ITEM = replace(
-    UNEXPECTED_ITEM,
-    name="item of a failed put",
+REJECTED_ITEM = UNEXPECTED_ITEM.reword(
+    label="item of a failed put",
     headline="the queue delivered an item that it had refused (unexpected item)",
 )
-RENUMBERED_ITEM = replace(
-    UNEXPECTED_ITEM,
-    name="item under another number",
+RENUMBERED_ITEM = UNEXPECTED_ITEM.reword(
+    label="item under another number",
     headline="the queue delivered an item under the wrong number (unexpected item)",
 )
-COPIED_ITEM = replace(
-    UNEXPECTED_ITEM,
-    name="second copy of an item",
+COPIED_ITEM = UNEXPECTED_ITEM.reword(
+    label="second copy of an item",
     headline="the queue delivered a second copy of an item that was put once (unexpected item)",
 )
-OUT_OF_ORDER = ConsistencyRule(
-    FindingCode.OUT_OF_ORDER_DELIVERY,
-    "out of order",
-    "items of the queue are out of order (first in, first out)",
-)
-ITEM_LOST = ConsistencyRule(
-    FindingCode.ELEMENT_LOST,
-    "item lost",
-    "the queue passed over an item that it had accepted (lost item)",
+ITEM_LOST = FindingCode.ELEMENT_LOST.rule.reword(
+    label="item lost", headline="the queue passed over an item that it had accepted (lost item)"
 )
 
 EMPTY_QUEUE_ERROR = "no-node"
@@ -228,7 +209,7 @@ def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
                     f"{proof.name(target)} removed it."
                 )
                 proof.add_edge(source, target, "rw", reason)
-            yield proof.build(DUPLICATE_DELIVERY, message)
+            yield proof.build(FindingCode.DUPLICATE_DELIVERY.rule, message)
             break
 
 
@@ -354,7 +335,7 @@ def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
         proof = ProofBuilder(call, highest)
         if _add_zxid_order(proof, highest, call):
             _add_item_order(proof, call, highest)
-        yield proof.build(OUT_OF_ORDER, message)
+        yield proof.build(FindingCode.OUT_OF_ORDER_DELIVERY.rule, message)
 
 
 def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
@@ -373,7 +354,9 @@ def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
             proof = ProofBuilder(call, first)
             if _add_zxid_order(proof, call, first):
                 proof.add_real_time(first, call)
-            yield proof.build(OUT_OF_ORDER, f"{message} before that call began")
+            yield proof.build(
+                FindingCode.OUT_OF_ORDER_DELIVERY.rule, f"{message} before that call began"
+            )
 
 
 def _find_lost_items(

@@ -9,8 +9,8 @@ from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import call_zxid, group_by, invocation_order, result_int_field
 from weaklink.checker.base.proof_builder import ProofBuilder
-from weaklink.checker.base.violation import ConsistencyRule
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
@@ -24,16 +24,8 @@ class RecipeVocabulary(Struct, frozen=True):
     acquire_op: str = "acquire"
     acquire_noun: str = "an acquire"
     release_op: str = "release"
-    two_holders_rule: ConsistencyRule = ConsistencyRule(
-        FindingCode.TWO_LOCK_HOLDERS,
-        "two holders",
-        "two clients held the lock at once (mutual exclusion)",
-    )
-    stale_write_rule: ConsistencyRule = ConsistencyRule(
-        FindingCode.STALE_HOLDER_WRITE,
-        "stale holder's write",
-        "a client wrote after it had lost the lock (stale lock holder)",
-    )
+    two_holders_rule: Rule = FindingCode.TWO_LOCK_HOLDERS.rule
+    stale_write_rule: Rule = FindingCode.STALE_HOLDER_WRITE.rule
     held_phrase: str = "held the lock"
     held_short_phrase: str = "held it"
     released_phrase: str = "released it"
@@ -60,13 +52,10 @@ LEADER_VOCABULARY = RecipeVocabulary(
     acquire_op="lead",
     acquire_noun="a `lead` operation",
     release_op="resign",
-    two_holders_rule=ConsistencyRule(
-        FindingCode.TWO_LEADERS, "two leaders", "two clients were leader at once (split brain)"
-    ),
-    stale_write_rule=ConsistencyRule(
-        FindingCode.STALE_HOLDER_WRITE,
-        "stale leader's write",
-        "a former leader wrote after a new one had taken over (stale leader)",
+    two_holders_rule=FindingCode.TWO_LEADERS.rule,
+    stale_write_rule=FindingCode.STALE_HOLDER_WRITE.rule.reword(
+        label="stale leader's write",
+        headline="a former leader wrote after a new one had taken over (stale leader)",
     ),
     held_phrase="led",
     held_short_phrase="led",

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from operator import itemgetter
 
 from weaklink.checker.base.op_queries import call_zxid
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.committed_log import ZXID_INDEX_MASK, CommittedEntry
 from weaklink.checker.zookeeper.replay.replies import explain_difference
@@ -33,13 +33,6 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import error_code
 
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
-
-UNCOMMITTED_READ = ConsistencyRule(
-    FindingCode.UNCOMMITTED_READ,
-    "state never committed",
-    "a client read data that the servers did not keep (dirty read)",
-    "Z7",
-)
 
 
 class LogReplayChecker:
@@ -200,4 +193,4 @@ def _explain_uncommitted_read(replay: ReplayState, req: ZooKeeperCall) -> Violat
     proof.notes.append(
         f"So that change was discarded, and {proof.name(req)} saw a state that was never committed."
     )
-    return proof.build(UNCOMMITTED_READ, message)
+    return proof.build(FindingCode.UNCOMMITTED_READ.rule, message)

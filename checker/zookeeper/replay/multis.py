@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from msgspec.structs import replace
-
 from weaklink.checker.base.op_queries import call_zxid
-from weaklink.checker.base.violation import ConsistencyRule
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference
@@ -16,13 +13,6 @@ from weaklink.checker.zookeeper.request import WRITE, ZooKeeperCall
 from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import split_path, update_paths
 from weaklink.harness.history.formatting import format_zxid
-
-MULTI_NOT_ATOMIC = ConsistencyRule(
-    FindingCode.MULTI_NOT_ATOMIC,
-    "torn multi",
-    "only a part of a transaction took effect (atomic multi)",
-    "Z11",
-)
 
 
 def diagnose_multi(
@@ -32,12 +22,12 @@ def diagnose_multi(
     multi = _find_partial_multi(replay, req, difference)
     if multi is None:
         return None
-    rule = MULTI_NOT_ATOMIC
+    rule = FindingCode.MULTI_NOT_ATOMIC.rule
     status = "must be atomic"
     if multi.error is not None:
         status = "had been rejected"
         headline = "a step of a rejected transaction took effect (atomic multi)"
-        rule = replace(rule, headline=headline)
+        rule = rule.reword(headline=headline)
     return ReplyDiagnosis(
         rule,
         [multi.position, *replay.find_last_changes(req, difference)],

@@ -5,17 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from weaklink.checker.base.op_queries import as_int, call_zxid, is_list
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.existence import find_existence_effect, observe_existence
 from weaklink.checker.zookeeper.replay.multis import diagnose_multi
-from weaklink.checker.zookeeper.replay.sequence_numbers import (
-    SEQUENCE_NUMBER_REUSED,
-    SEQUENCE_NUMBER_WRONG,
-    diagnose_number,
-    prove_wrong_number,
-)
+from weaklink.checker.zookeeper.replay.sequence_numbers import diagnose_number, prove_wrong_number
 from weaklink.checker.zookeeper.replay.sessions import diagnose_ephemeral
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis, select_paths
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference
@@ -32,12 +27,6 @@ from weaklink.harness.history.formatting import format_value, format_zxid
 from weaklink.harness.history.values import value_key
 
 MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
-REPLY_DIFFERS = ConsistencyRule(
-    FindingCode.REPLY_DIFFERS_FROM_LOG,
-    "reply differs from the state",
-    "a reply contradicts the changes that the servers had made (committed log)",
-    "Z3",
-)
 
 
 def explain_difference(
@@ -57,7 +46,7 @@ def explain_difference(
         f"{format_request_origin(req)} {difference.message} {where} "
         f"{format_zxid(req.position)}{diagnosis.reason}{origin}"
     )
-    if rule is SEQUENCE_NUMBER_WRONG:
+    if rule is FindingCode.SEQUENCE_NUMBER_WRONG.rule:
         direct_proof = prove_wrong_number(replay, req, difference)
     else:
         direct_proof = _prove_wrong_existence(replay, req, difference)
@@ -66,7 +55,7 @@ def explain_difference(
         return proof.build(rule, message)
     if diagnosis.state_premise:
         proof.notes += diagnosis.state_premise(proof)
-    if rule is not SEQUENCE_NUMBER_REUSED:  # The two equal names need no replay.
+    if rule is not FindingCode.SEQUENCE_NUMBER_REUSED.rule:  # The two equal names need no replay.
         proof.notes += _compare_with_replay(replay, proof, req, difference)
     if source:
         proof.notes.append(
@@ -84,7 +73,9 @@ def _diagnose_other_difference(
     reason = ""
     if last not in (0, call_zxid(req)):
         reason = f"; the znode had last changed at zxid {format_zxid(last)}"
-    return ReplyDiagnosis(REPLY_DIFFERS, replay.find_last_changes(req, difference), reason)
+    return ReplyDiagnosis(
+        FindingCode.REPLY_DIFFERS_FROM_LOG.rule, replay.find_last_changes(req, difference), reason
+    )
 
 
 def _compare_with_replay(

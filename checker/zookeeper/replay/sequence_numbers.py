@@ -5,9 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 from weaklink.checker.base.op_queries import call_zxid
-from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import QuotedLogEntry
-from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference, created_path, zip_sub_op_results
@@ -17,18 +16,6 @@ from weaklink.checker.zookeeper.tree_model import CREATED, SEQUENCE_DIGITS, crea
 from weaklink.harness.history.formatting import format_zxid
 
 MAX_COUNTED_CREATIONS = 8  # Log entries to plot with a wrong sequence number.
-SEQUENCE_NUMBER_WRONG = ConsistencyRule(
-    FindingCode.SEQUENCE_NUMBER_WRONG,
-    "sequence number wrong",
-    "a numbered entry got the wrong number (sequential znode)",
-    "Z10",
-)
-SEQUENCE_NUMBER_REUSED = ConsistencyRule(
-    FindingCode.SEQUENCE_NUMBER_REUSED,
-    "sequence number reused",
-    "two numbered entries got the same number (sequential znode)",
-    "Z10",
-)
 
 
 def diagnose_number(
@@ -40,12 +27,12 @@ def diagnose_number(
     created = created_path(req.result)
     touched = replay.tree.last_modified
     if created not in touched or (changed_at := touched[created][0]) >= call_zxid(req):
-        return ReplyDiagnosis(SEQUENCE_NUMBER_WRONG)
+        return ReplyDiagnosis(FindingCode.SEQUENCE_NUMBER_WRONG.rule)
     # The last change may be the znode's deletion.
     last_creation = replay.find_last_change(created, (CREATED,)) or changed_at
     created_at = min(last_creation, replay.first_creations.get(created, changed_at))
     return ReplyDiagnosis(
-        SEQUENCE_NUMBER_REUSED,
+        FindingCode.SEQUENCE_NUMBER_REUSED.rule,
         [created_at],
         f": {created} had already been created at zxid {format_zxid(created_at)}",
         partial(_describe_reused_name, replay, req, created_at),

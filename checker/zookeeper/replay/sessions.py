@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from weaklink.checker.base.op_queries import call_zxid
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.base.violation import Violation
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.replay.state import ReplayState, ReplyDiagnosis
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference
@@ -21,19 +21,6 @@ from weaklink.checker.zookeeper.request_proof import RequestProof
 from weaklink.checker.zookeeper.tree_model import CREATED, update_paths
 from weaklink.harness.history.formatting import format_zxid
 
-REQUEST_AFTER_SESSION_END = ConsistencyRule(
-    FindingCode.REQUEST_AFTER_SESSION_END,
-    "request after its session's end",
-    "a request was served after its client's session had ended (expired session)",
-    "Z9",
-)
-EPHEMERAL_OUTLIVED_SESSION = ConsistencyRule(
-    FindingCode.EPHEMERAL_OUTLIVED_SESSION,
-    "ephemeral outlived its session",
-    "a temporary entry outlived the session that owned it (ephemeral znode)",
-    "Z9",
-)
-
 
 def find_late_reads(replay: ReplayState, reads: Iterable[ZooKeeperCall]) -> Iterator[Violation]:
     """Yield a violation for each read that was served after its session had ended."""
@@ -46,7 +33,7 @@ def find_late_reads(replay: ReplayState, reads: Iterable[ZooKeeperCall]) -> Iter
                 f"{format_request_origin(req)} was answered from", call_zxid(req), ended
             )
             proof = _prove_after_session_end(replay, req, ended)
-            yield proof.build(REQUEST_AFTER_SESSION_END, message)
+            yield proof.build(FindingCode.REQUEST_AFTER_SESSION_END.rule, message)
 
 
 def explain_late_update(
@@ -71,7 +58,7 @@ def explain_late_update(
             f"must be refused. The one at zxid {format_zxid(entry.position)} was applied."
         )
     line = last_completion_line(last) if last else 0
-    return proof.build(REQUEST_AFTER_SESSION_END, message, detected_at=line)
+    return proof.build(FindingCode.REQUEST_AFTER_SESSION_END.rule, message, detected_at=line)
 
 
 def _prove_after_session_end(
@@ -116,7 +103,7 @@ def diagnose_ephemeral(replay: ReplayState, difference: ReplyDifference) -> Repl
     created_at = replay.find_last_change(path, (CREATED,))
     ended_at, _ = replay.tree.last_modified[path]
     return ReplyDiagnosis(
-        EPHEMERAL_OUTLIVED_SESSION,
+        FindingCode.EPHEMERAL_OUTLIVED_SESSION.rule,
         [created_at, ended_at],
         f": {path} was ephemeral, and its session had ended at zxid {format_zxid(ended_at)}",
         partial(_describe_ephemeral, replay, path, created_at, ended_at),

@@ -8,7 +8,7 @@ from functools import cached_property
 
 from msgspec import Struct
 
-from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper import reply_diff
 from weaklink.checker.zookeeper.committed_log import CommittedEntry
 from weaklink.checker.zookeeper.reply_diff import ReplyDifference, created_path, zip_sub_op_results
@@ -121,7 +121,7 @@ class ReplyDiagnosis(Struct, frozen=True):
         state_premise: Returns what the rule requires here, in sentences with a proof's letters.
     """
 
-    rule: ConsistencyRule
+    rule: Rule
     causes: Sequence[int] = ()
     reason: str = ""
     state_premise: Callable[[RequestProof], list[str]] | None = None

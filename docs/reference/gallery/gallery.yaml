@@ -754,7 +754,7 @@ illustrations:
     kind: transaction-anomaly/lost-update
     source: {command: check, history: transactions.jsonl, model: 'list-append:snapshot-isolation'}
 
-# These findings blame no operation, so they have no graph. Nor do those in DEFAULT_REMEDIES, which
+# These findings blame no operation, so they have no graph. Nor do those with a `remedy`, which
 # never show a violation.
 codes_without_graph:
   - expected-violation-missing

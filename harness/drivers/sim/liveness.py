@@ -11,7 +11,8 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.clients.served import Outcome, classify_operation, classify_outcome

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.interfaces.system import is_import_path, short_name

@@ -20,7 +20,6 @@ from weaklink.harness.history.formatting import format_client, format_unquoted
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, ProcessId
 from weaklink.harness.report import fault_bands
-from weaklink.harness.report.broken_rules import get_broken_rule
 from weaklink.harness.report.edge_kinds import get_edge_kind
 from weaklink.harness.report.glossary import define_terms
 from weaklink.harness.report.palette import (
@@ -47,7 +46,7 @@ from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.harness.report.plots.time_scale import build_time_scale
 from weaklink.harness.report.plots.transaction_graph import draw_transaction_proof
 from weaklink.harness.report.proof_steps import describe_proof_items
-from weaklink.harness.report.proof_text import format_violated_level
+from weaklink.harness.report.proof_text import format_violated_level, get_broken_rule
 from weaklink.harness.report.swimlanes import (
     MARK_COLORS,
     WATCH_EVENT_MARK,

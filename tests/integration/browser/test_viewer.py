@@ -16,7 +16,7 @@ from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
 from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.state_machine import Effect

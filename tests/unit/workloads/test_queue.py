@@ -10,7 +10,7 @@ import pytest
 from tests.support.fakes.workload_runner import NODES, run_workload
 from tests.support.options import build_workload
 from tests.support.seeds import Seeds
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op, fail, info, invoke, ok

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.suites_plugin import list_variant_params
 from weaklink.apps.codes import AppFindingCode
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build import build
 from weaklink.harness.results.run_result import RunResult

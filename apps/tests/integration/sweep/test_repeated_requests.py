@@ -12,7 +12,7 @@ import yaml
 
 import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build import build

@@ -16,7 +16,7 @@ from weaklink.checker.linearizability.prove.messages.phrases import HeadlineCont
 from weaklink.checker.linearizability.prove.objects import counters_and_lists, queues
 from weaklink.checker.models.base import READ_OPS, UNKNOWN
 from weaklink.checker.models.register import get_version, is_pair
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.proof import name_operations
 from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history.formatting import REMOVAL_OPS, format_value

@@ -26,7 +26,7 @@ from weaklink.checker.linearizability.prove.objects import (
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, step_ignoring_result
 from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History

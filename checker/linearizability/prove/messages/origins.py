@@ -15,7 +15,7 @@ from weaklink.checker.linearizability.prove.counterexample import (
 from weaklink.checker.linearizability.prove.cycle import SourceIndex
 from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.proof import name_operations
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History

@@ -25,7 +25,7 @@ from weaklink.checker.linearizability.prove.counterexample import (
 )
 from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import values_equal

@@ -11,7 +11,7 @@ from weaklink.checker.linearizability.prove.counterexample import (
 from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext
 from weaklink.checker.models.lock import get_fencing_token
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 

@@ -20,7 +20,7 @@ from weaklink.checker.linearizability.prove.counterexample import (
 from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.models.base import UNKNOWN
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History

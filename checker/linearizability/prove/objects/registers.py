@@ -22,7 +22,7 @@ from weaklink.checker.linearizability.prove.messages.phrases import HeadlineCont
 from weaklink.checker.linearizability.prove.story import is_story
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
 from weaklink.checker.models.kv import STRING_MODEL_NAMES
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History

@@ -23,7 +23,7 @@ from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.collections import element_keys
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History

@@ -19,7 +19,7 @@ from weaklink.checker.linearizability.prove.messages.phrases import HeadlineCont
 from weaklink.checker.linearizability.prove.objects import counters_and_lists
 from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.register import get_version
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 

@@ -20,7 +20,7 @@ from weaklink.checker.base.budget import (
     resume_budget,
 )
 from weaklink.checker.interface import CheckBudget
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.cli import main

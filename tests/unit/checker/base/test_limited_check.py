@@ -36,7 +36,7 @@ from weaklink.checker.interface import (
     Verdict,
     iter_check_stages,
 )
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import SECOND
 
 UNEXPLAINED = CheckResult(Verdict.INVALID, "stale", omitted=(Detail.COUNTEREXAMPLE,))

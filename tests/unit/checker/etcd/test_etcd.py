@@ -30,7 +30,8 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.etcd.checker import check_report
 from weaklink.checker.etcd.violation import HEADLINES
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.cli.main import main
 from weaklink.harness.importers.etcd_report import EtcdReport, ReportLocation, open_report
 

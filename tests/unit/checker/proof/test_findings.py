@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import ast
+import pickle
 import re
 
 import msgspec
 import pytest
 
 from tests.support.paths import ROOT, list_source_files
-from weaklink.checker.proof.findings import DEFAULT_REMEDIES, BaseFindingCode, Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode, find_rule
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, GapCode
 
 SOURCES = {path.relative_to(ROOT): path.read_text() for path in list_source_files()}
+HAVE_REMEDY = {code.name for code in FindingCode if code.rule.remedy}
 
 
 def results_without_findings(source: str) -> list[int]:
@@ -37,17 +40,6 @@ def test_built_in_results_that_are_not_valid_have_findings() -> None:
     assert offenders == {}
 
 
-def check_findings_are_documented(codes: type[BaseFindingCode], page: str) -> None:
-    section = page.partition("\n## Verdict codes\n")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| `([a-z-]+)` \|([^|]*)\| \S", section, re.MULTILINE)
-    documented = [(code, tuple(re.findall(r"`(\w+)`", fields))) for code, fields in rows]
-    assert documented == [(code.value, code.identifying_fields) for code in codes]
-
-
-def test_reference_lists_each_code_with_its_identifying_fields() -> None:
-    check_findings_are_documented(FindingCode, (ROOT / "docs/reference/codes.md").read_text())
-
-
 def find_unknowns_without_remedy(source: str) -> list[int]:
     """Return the lines of findings without a remedy, in functions that report no violation."""
     return [
@@ -57,7 +49,7 @@ def find_unknowns_without_remedy(source: str) -> list[int]:
         for call in ast.walk(function)
         if isinstance(call, ast.Call) and getattr(call.func, "attr", "") == "finding"
         if (code := re.fullmatch(r"\w*FindingCode\.(\w+)\.finding", ast.unparse(call.func)))
-        if FindingCode.__members__.get(code[1]) not in {*DEFAULT_REMEDIES, FindingCode.CUSTOM}
+        if code[1] not in HAVE_REMEDY | {"CUSTOM"}
         if not any(keyword.arg == "remedy" for keyword in call.keywords)
         if not re.search(r"\.invalid\(|INVALID|Violation\(|LogExcerpt\(", ast.unparse(function))
     ]
@@ -83,6 +75,25 @@ def test_reference_lists_each_gap() -> None:
 def test_finding_separates_identifying_fields_from_details() -> None:
     finding = FindingCode.TRANSACTION_ANOMALY.finding("text", anomaly="G1a", pattern=None, index=0)
     assert (finding.identity, finding.details) == ({"anomaly": "G1a"}, {"index": 0})
+
+
+def test_code_is_a_string_that_leads_to_its_rule() -> None:
+    code = FindingCode("element-lost")
+    assert code is FindingCode.ELEMENT_LOST and msgspec.json.encode(code) == b'"element-lost"'
+    assert pickle.loads(pickle.dumps(code)) is code
+    assert find_rule("element-lost") is code.rule
+    assert find_rule("my-code") is None
+
+
+def test_no_two_rules_have_the_same_code() -> None:
+    assert len(FindingCode.__members__) == len(FindingCode)  # The second would be an alias.
+
+
+def test_reworded_rule_keeps_its_other_words_and_its_findings() -> None:
+    rule = FindingCode.TWO_LOCK_HOLDERS.rule
+    reworded = rule.reword(headline="n1 and n2 held the lock")
+    assert (reworded.label, reworded.headline) == (rule.label, "n1 and n2 held the lock")
+    assert reworded.finding("text", key=1) == rule.finding("text", key=1)
 
 
 def test_identifying_fields_must_be_scalars() -> None:

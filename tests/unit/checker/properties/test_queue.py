@@ -14,7 +14,7 @@ from tests.support.builders.histories import build_history, keyed_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.queues import QueueChecker, TotalQueueChecker
 
 END = 100  # When a client finds the queue empty.

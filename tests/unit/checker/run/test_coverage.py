@@ -11,7 +11,7 @@ from tests.support.builders.episodes import episode_rows, fault_rows
 from tests.support.builders.histories import build_history, fault_op, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.checker.run.coverage import CoverageChecker, CoverageDemands
 

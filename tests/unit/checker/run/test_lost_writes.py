@@ -9,7 +9,7 @@ from typing import Any
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op

@@ -22,7 +22,7 @@ from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.transactions.isolation_levels import (
     LEVELS,
     PREFIX,

@@ -24,7 +24,7 @@ from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.transactions import cycle_reduction, proof_statements
 from weaklink.checker.transactions.isolation_levels import LEVELS, REPEATABLE_READ
 from weaklink.harness.history.history import History
-from weaklink.harness.report.broken_rules import get_broken_rule
+from weaklink.harness.report.proof_text import get_broken_rule
 from weaklink.harness.report.swimlanes import index_calls
 
 # The order of the two writes of x is inferred from T1's read.

@@ -15,7 +15,8 @@ from tests.support.paths import ROOT
 from weaklink import TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import IsolationLevel
 from weaklink.checker.transactions.reads_from import ReadsFrom

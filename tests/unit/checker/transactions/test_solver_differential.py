@@ -17,7 +17,8 @@ from tests.support.oracles.transaction_proofs import RegisterProofVerifier, chec
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import (
     LEVELS,

@@ -22,7 +22,8 @@ from tests.support.oracles.zookeeper_order import (
 )
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.zookeeper.order_search import check_by_search
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
 

@@ -9,7 +9,7 @@ import pytest
 from tests.support.builders.episodes import episode_rows, fault_rows
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.proof.findings import FindingCode
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.build.build import assemble_test, load_plan
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.results.headlines import format_headline
 from weaklink.harness.results.outcomes import (
     CheckOutcome,

@@ -12,7 +12,7 @@ from weaklink.apps.services.report.item_sequence import follow_affected_item
 from weaklink.apps.services.report.sequence_format import ItemSequence
 from weaklink.apps.services.stubs.calls import StubCall, encode_stub_call
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.proof.findings import BaseFindingCode
+from weaklink.checker.proof.rules import BaseFindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke, ok
 from weaklink.harness.results.node_logs import LogLine

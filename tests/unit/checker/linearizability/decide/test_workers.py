@@ -20,7 +20,8 @@ from weaklink.checker.linearizability.decide.scheduler import KeyProgress
 from weaklink.checker.linearizability.decide.workers import CheckWorkerPool, distribute_keys
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND
 
 MEMORY_LIMIT_BYTES = 1 << 30

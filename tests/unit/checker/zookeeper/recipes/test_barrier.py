@@ -9,13 +9,8 @@ import pytest
 from tests.support.builders.histories import build_history, fault_op, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.zookeeper.recipes.barrier import (
-    ENTERED_EARLY,
-    LEFT_EARLY,
-    ROUNDS_OVERLAP,
-    BarrierProgressChecker,
-    DoubleBarrierChecker,
-)
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.zookeeper.recipes.barrier import BarrierProgressChecker, DoubleBarrierChecker
 
 EPOCH_1 = 1 << 32
 
@@ -109,7 +104,7 @@ def test_complete_round_is_valid():
 
 def test_starting_before_all_invoked_enter_is_invalid():
     result = check_barrier(enter(0, 2, 1, 1, 2), enter(3, 4, 2, 5, 6))
-    assert ENTERED_EARLY.name in result.data["violations"]
+    assert FindingCode.BARRIER_ENTERED_EARLY.rule.label in result.data["violations"]
     assert "only 1 of 2 participants had asked to enter: participant 2 had not" in str(
         result.message
     )
@@ -118,7 +113,7 @@ def test_starting_before_all_invoked_enter_is_invalid():
 
 def test_starting_at_zxid_before_all_entered_is_invalid():
     result = check_barrier(enter(0, 9, 1, 1, 2), enter(1, 8, 2, 5, 6))
-    assert result.data["violations"] == {ENTERED_EARLY.name: 1}
+    assert result.data["violations"] == {FindingCode.BARRIER_ENTERED_EARLY.rule.label: 1}
     assert (
         "process 1 began round 1 at zxid 1:2, though process 2 entered that round only at "
         "zxid 1:5" in str(result.message)
@@ -142,7 +137,7 @@ def test_leaving_while_another_znode_exists_is_invalid():
     result = check_barrier(
         *BOTH_ENTER, *BOTH_COMPUTE, leave(9, 10, 1, 6, 6), leave(11, 13, 2, 8, 8)
     )
-    assert result.data["violations"] == {LEFT_EARLY.name: 1}
+    assert result.data["violations"] == {FindingCode.BARRIER_LEFT_EARLY.rule.label: 1}
     assert "deleted its znode only at zxid 1:8" in str(result.message)
     assert len(result.anomalies[0].proof.ops) == 3
 
@@ -150,7 +145,7 @@ def test_leaving_while_another_znode_exists_is_invalid():
 def test_leaving_while_another_still_computes_is_invalid():
     slow = [compute(6, 20, 2, 9), op_with_outcome(21, 22, "leave", 2, "fail")]
     result = check_barrier(*BOTH_ENTER, compute(6, 7, 1, 4), leave(9, 10, 1, 6, 6), *slow)
-    assert result.data["violations"] == {LEFT_EARLY.name: 1}
+    assert result.data["violations"] == {FindingCode.BARRIER_LEFT_EARLY.rule.label: 1}
     assert "which had entered at zxid 1:2, computed only at zxid 1:9" in str(result.message)
 
 
@@ -182,7 +177,7 @@ def test_overlapping_rounds_are_invalid():
     following = enter(14, 17, 1, 8, 10, round_=2, process=11)
     other = op_with_outcome(14, 15, "enter", 2, "info", round_=2, process=12)
     result = check_barrier(*BOTH_ENTER, *BOTH_COMPUTE, departure, slow_leave, following, other)
-    assert result.data["violations"] == {ROUNDS_OVERLAP.name: 1}
+    assert result.data["violations"] == {FindingCode.BARRIER_ROUNDS_OVERLAP.rule.label: 1}
     assert "process 11 began round 2 at zxid 1:10, while process 2 was still in round 1" in str(
         result.message
     )

@@ -10,11 +10,10 @@ import pytest
 from tests.support.builders.histories import build_history, keyed_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.base.violation import ConsistencyRule
 from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper.recipes.configuration import (
-    CONFIG_MIXED,
-    CONFIG_NOT_READY,
     STALE_CONFIG,
     UNWRITTEN_CONFIG,
     ConfigRecipeChecker,
@@ -73,10 +72,16 @@ def test_complete_monotonic_configurations_are_valid(parts: list[Any]) -> None:
 @pytest.mark.parametrize(
     ("parts", "rule"),
     [
-        ([CONFIG_1, CONFIG_2, read(9, 11, [1, 2], 14)], CONFIG_MIXED),
-        ([CONFIG_1, CONFIG_2, read(9, 11, [2, 1], 14)], CONFIG_MIXED),
-        ([CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [2, 1], 9)], CONFIG_MIXED),
-        ([CONFIG_1, read(2, 3, [1, None], 5)], CONFIG_NOT_READY),  # One part was never written.
+        ([CONFIG_1, CONFIG_2, read(9, 11, [1, 2], 14)], FindingCode.CONFIG_MIXED.rule),
+        ([CONFIG_1, CONFIG_2, read(9, 11, [2, 1], 14)], FindingCode.CONFIG_MIXED.rule),
+        (
+            [CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [2, 1], 9)],
+            FindingCode.CONFIG_MIXED.rule,
+        ),
+        (
+            [CONFIG_1, read(2, 3, [1, None], 5)],
+            FindingCode.CONFIG_NOT_READY.rule,
+        ),  # One part was never written.
         ([CONFIG_1, read(2, 3, [7, 7], 5)], UNWRITTEN_CONFIG),
         ([CONFIG_1, CONFIG_2, read(2, 3, [2, 2], 15)], UNWRITTEN_CONFIG),  # Read before the write.
         ([CONFIG_1, configure_not_ok(2, 3, 2, "fail"), read(4, 5, [2, 2], 9)], UNWRITTEN_CONFIG),
@@ -87,15 +92,13 @@ def test_complete_monotonic_configurations_are_valid(parts: list[Any]) -> None:
         ([CONFIG_1, CONFIG_2, read(12, 13, [1, 1], 9, session="w")], STALE_CONFIG),
         # The read's zxid is later than that of the newer configuration.
         ([CONFIG_1, CONFIG_2, read(12, 13, [1, 1], 16)], STALE_CONFIG),
-        ([CONFIG_1, CONFIG_2, read(9, 12, [2, 2], 14)], CONFIG_NOT_READY),
+        ([CONFIG_1, CONFIG_2, read(9, 12, [2, 2], 14)], FindingCode.CONFIG_NOT_READY.rule),
     ],
 )
-def test_mixed_stale_or_early_configuration_reports_its_rule(
-    parts: list[Any], rule: ConsistencyRule
-) -> None:
+def test_mixed_stale_or_early_configuration_reports_its_rule(parts: list[Any], rule: Rule) -> None:
     result = check_config(*parts)
     assert result.verdict == "invalid"
-    assert result.message is not None and result.message.startswith(rule.name)
+    assert result.message is not None and result.message.startswith(rule.label)
 
 
 def test_mixed_configuration_report_shows_both_configurations() -> None:

@@ -8,14 +8,10 @@ import pytest
 
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.base.violation import ConsistencyRule
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.zookeeper.recipes.counter import (
-    COUNTER_DECREASED,
-    COUNTER_TOO_HIGH,
-    LOST_UPDATE,
-    CounterRecipeChecker,
-)
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
+from weaklink.checker.zookeeper.recipes.counter import CounterRecipeChecker
 from weaklink.checker.zookeeper.recipes.herd_effect import CounterRetryChecker
 
 EPOCH_1 = 1 << 32
@@ -83,43 +79,65 @@ def test_correct_counter_histories_are_valid(parts: list[Any]) -> None:
 @pytest.mark.parametrize(
     ("parts", "rule"),
     [
-        ([INCREMENT_1, increment(2, 3, 1, 1, 8)], LOST_UPDATE),  # Duplicate value.
+        ([INCREMENT_1, increment(2, 3, 1, 1, 8)], FindingCode.LOST_UPDATE.rule),  # Duplicate value.
         # Duplicate value from concurrent increments.
-        ([INCREMENT_1, increment(0, 1, 1, 1, 6), increment(4, 5, 2, 2, 9)], LOST_UPDATE),
-        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 1, 8)], LOST_UPDATE),  # The read is too low.
+        (
+            [INCREMENT_1, increment(0, 1, 1, 1, 6), increment(4, 5, 2, 2, 9)],
+            FindingCode.LOST_UPDATE.rule,
+        ),
+        (
+            [INCREMENT_1, INCREMENT_2, read(4, 5, 2, 1, 8)],
+            FindingCode.LOST_UPDATE.rule,
+        ),  # The read is too low.
         # Low for its zxid.
-        ([INCREMENT_1, increment(0, 9, 1, 2, 8), read(4, 5, 2, 1, 8)], LOST_UPDATE),
-        ([INCREMENT_1, increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),  # 2 was skipped.
+        (
+            [INCREMENT_1, increment(0, 9, 1, 2, 8), read(4, 5, 2, 1, 8)],
+            FindingCode.LOST_UPDATE.rule,
+        ),
+        (
+            [INCREMENT_1, increment(2, 3, 1, 3, 8)],
+            FindingCode.COUNTER_TOO_HIGH.rule,
+        ),  # 2 was skipped.
         # A failed increment cannot account for 2.
-        ([INCREMENT_1, failed_increment(1, 2, 3), increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),
+        (
+            [INCREMENT_1, failed_increment(1, 2, 3), increment(2, 3, 1, 3, 8)],
+            FindingCode.COUNTER_TOO_HIGH.rule,
+        ),
         # The indeterminate increment was invoked too late to account for 2.
         (
             [INCREMENT_1, indeterminate_increment(4, 5, 3), increment(2, 3, 1, 3, 8)],
-            COUNTER_TOO_HIGH,
+            FindingCode.COUNTER_TOO_HIGH.rule,
         ),
         # The indeterminate increment would have produced 3, not 2.
         (
             [INCREMENT_1, indeterminate_increment(1, 2, 3, 3), increment(2, 3, 1, 3, 8)],
-            COUNTER_TOO_HIGH,
+            FindingCode.COUNTER_TOO_HIGH.rule,
         ),
         # One indeterminate increment cannot account for both 2 and 3.
         (
             [INCREMENT_1, indeterminate_increment(1, 2, 3), increment(2, 3, 1, 4, 8)],
-            COUNTER_TOO_HIGH,
+            FindingCode.COUNTER_TOO_HIGH.rule,
         ),
-        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 3, 9)], COUNTER_TOO_HIGH),  # 3 was never written.
-        ([INCREMENT_1, increment(2, 3, 1, 2, 4)], COUNTER_DECREASED),  # Its zxid is lower.
-        ([increment(0, 1, 0, 2, 8), increment(2, 3, 1, 1, 5)], COUNTER_DECREASED),
+        (
+            [INCREMENT_1, INCREMENT_2, read(4, 5, 2, 3, 9)],
+            FindingCode.COUNTER_TOO_HIGH.rule,
+        ),  # 3 was never written.
+        (
+            [INCREMENT_1, increment(2, 3, 1, 2, 4)],
+            FindingCode.COUNTER_DECREASED.rule,
+        ),  # Its zxid is lower.
+        ([increment(0, 1, 0, 2, 8), increment(2, 3, 1, 1, 5)], FindingCode.COUNTER_DECREASED.rule),
         # The read returns 2 at a zxid before the increment to 2.
-        ([INCREMENT_1, increment(4, 5, 1, 2, 9), read(0.5, 6, 2, 2, 8)], COUNTER_DECREASED),
+        (
+            [INCREMENT_1, increment(4, 5, 1, 2, 9), read(0.5, 6, 2, 2, 8)],
+            FindingCode.COUNTER_DECREASED.rule,
+        ),
     ],
 )
-def test_lost_or_duplicated_increment_reports_its_rule(
-    parts: list[Any], rule: ConsistencyRule
-) -> None:
+def test_lost_or_duplicated_increment_reports_its_rule(parts: list[Any], rule: Rule) -> None:
     result = check_counter(*parts)
     assert result.verdict == "invalid"
-    assert result.message is not None and result.message.startswith(rule.name)
+    assert result.message is not None and result.message.startswith(rule.label)
 
 
 def test_lost_update_report_shows_both_increments() -> None:

@@ -9,12 +9,8 @@ import pytest
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.zookeeper.recipes.leader_election import (
-    LEADER_OUTLIVED_SESSION,
-    OLDER_LEADER_ELECTED,
-    LeaderElectionChecker,
-)
-from weaklink.checker.zookeeper.recipes.lock import TOKEN_NOT_INCREASING
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.zookeeper.recipes.leader_election import LeaderElectionChecker
 from weaklink.checker.zookeeper.recipes.tenures import LEADER_VOCABULARY
 
 EPOCH_1 = 1 << 32
@@ -64,7 +60,7 @@ def test_consecutive_leaders_are_valid():
 
 def test_stale_leader_write_after_newer_leader_write_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), *SECOND_TERM, write(12, 13, 0, 3, 11))
-    assert result.data["violations"] == {LEADER_VOCABULARY.stale_write_rule.name: 1}
+    assert result.data["violations"] == {LEADER_VOCABULARY.stale_write_rule.label: 1}
     assert "process 0 kept writing though its session had ended" in str(result.message)
 
 
@@ -79,7 +75,7 @@ def test_rejected_stale_leader_write_is_valid():
 
 def test_leader_that_leads_before_another_resigns_is_invalid():
     result = check_leader(FIRST_TERM[0], FIRST_TERM[1], resign(4, 5, 0, 12), *SECOND_TERM)
-    assert result.data["violations"] == {LEADER_VOCABULARY.two_holders_rule.name: 1}
+    assert result.data["violations"] == {LEADER_VOCABULARY.two_holders_rule.label: 1}
     assert "process 1 led at zxid 1:8, though process 0, which led from zxid 1:5 on" in str(
         result.message
     )
@@ -88,7 +84,7 @@ def test_leader_that_leads_before_another_resigns_is_invalid():
 def test_leader_whose_znode_is_older_than_an_earlier_leaders_is_invalid():
     older = [lead(0, 9, 0, 5, held_zxid=11), write(10, 12, 0, 1, 12)]
     result = check_leader(*older, lead(1, 2, 1, 7, held_zxid=8))
-    assert result.data["violations"] == {OLDER_LEADER_ELECTED.name: 1}
+    assert result.data["violations"] == {FindingCode.OLDER_LEADER_ELECTED.rule.label: 1}
     assert "process 0 was elected at zxid 1:11 with token 1:5" in str(result.message)
 
 
@@ -96,7 +92,7 @@ def test_two_leaders_at_same_zxid_are_invalid():
     result = check_leader(
         lead(0, 3, 0, 5, held_zxid=8), lead(1, 4, 1, 7, held_zxid=8), write(5, 6, 1, 1, 9)
     )
-    assert OLDER_LEADER_ELECTED.name in result.data["violations"]
+    assert FindingCode.OLDER_LEADER_ELECTED.rule.label in result.data["violations"]
 
 
 def test_delayed_responses_do_not_change_leader_order():
@@ -106,12 +102,12 @@ def test_delayed_responses_do_not_change_leader_order():
 
 def test_decreasing_token_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), write(2, 3, 0, 1, 6), lead(6, 7, 1, 4, held_zxid=7))
-    assert TOKEN_NOT_INCREASING.name in result.data["violations"]
+    assert FindingCode.TOKEN_NOT_INCREASING.rule.label in result.data["violations"]
 
 
 def test_leader_write_accepted_in_another_session_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), write(2, 3, 0, 1, 6, session="s9"))
-    assert result.data["violations"] == {LEADER_OUTLIVED_SESSION.name: 1}
+    assert result.data["violations"] == {FindingCode.LEADER_OUTLIVED_SESSION.rule.label: 1}
     assert "accepted in session s9" in str(result.message)
 
 

@@ -8,11 +8,8 @@ import pytest
 
 from tests.support.builders.histories import build_history, keyed_op
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.zookeeper.recipes.lock import (
-    TOKEN_NOT_INCREASING,
-    TOKEN_REUSED,
-    LockRecipeChecker,
-)
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.zookeeper.recipes.lock import LockRecipeChecker
 from weaklink.checker.zookeeper.recipes.tenures import LEASE_VOCABULARY, LOCK_VOCABULARY
 from weaklink.harness.history.history import History
 
@@ -65,8 +62,8 @@ def test_stale_token_write_after_newer_write_is_reported():
     history = build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], late)
     result = check_lock(history)
     assert result.verdict == "invalid"
-    assert result.data["violations"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
-    assert result.message.startswith(LOCK_VOCABULARY.stale_write_rule.name)
+    assert result.data["violations"] == {LOCK_VOCABULARY.stale_write_rule.label: 1}
+    assert result.message.startswith(LOCK_VOCABULARY.stale_write_rule.label)
     assert (
         "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.message
     )
@@ -79,12 +76,12 @@ def test_write_with_an_older_token_at_the_zxid_of_a_newer_write_is_invalid():
     result = check_lock(
         build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], write(12, 13, 0, 3, 9))
     )
-    assert result.data["violations"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
+    assert result.data["violations"] == {LOCK_VOCABULARY.stale_write_rule.label: 1}
 
 
 def test_two_holders_at_one_zxid_are_invalid_though_the_first_never_released():
     result = check_lock(build_history(acquire(0, 1, 0, 5, held_zxid=8), *TWO_HOLDERS[3:]))
-    assert result.data["violations"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
+    assert result.data["violations"] == {LOCK_VOCABULARY.two_holders_rule.label: 1}
 
 
 def test_stale_write_rejected_by_fencing_is_valid_and_counted():
@@ -121,14 +118,14 @@ def test_duplicate_token_is_invalid():
     result = check_lock(
         build_history(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5, 6), write(3, 4, 1, 1, 9))
     )
-    assert result.data["violations"] == {TOKEN_REUSED.name: 1}
+    assert result.data["violations"] == {FindingCode.TOKEN_REUSED.rule.label: 1}
 
 
 def test_decreasing_token_is_invalid():
     result = check_lock(
         build_history(acquire(0, 1, 0, 5), write(2, 3, 0, 1, 6), acquire(6, 7, 1, 4))
     )
-    assert result.data["violations"] == {TOKEN_NOT_INCREASING.name: 1}
+    assert result.data["violations"] == {FindingCode.TOKEN_NOT_INCREASING.rule.label: 1}
 
 
 def test_tokens_of_concurrent_acquires_may_be_in_any_order():
@@ -144,7 +141,7 @@ def test_acquire_before_previous_release_is_invalid():
         release(6, 7, 0, 10),
     )
     result = check_lock(history)
-    assert result.data["violations"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
+    assert result.data["violations"] == {LOCK_VOCABULARY.two_holders_rule.label: 1}
     assert "released it only at zxid 1:10" in result.message
 
 

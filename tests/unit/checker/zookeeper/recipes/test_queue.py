@@ -10,13 +10,12 @@ import pytest
 from tests.support.builders.histories import build_history, keyed_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
-from weaklink.checker.base.violation import ConsistencyRule
 from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.rules import Rule
 from weaklink.checker.zookeeper.recipes.queue import (
     COPIED_ITEM,
-    DUPLICATE_DELIVERY,
     ITEM_LOST,
-    OUT_OF_ORDER,
     PREMATURE_ITEM,
     REJECTED_ITEM,
     RENUMBERED_ITEM,
@@ -96,9 +95,12 @@ def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
 @pytest.mark.parametrize(
     ("parts", "rule"),
     [
-        ([PUT_A, TAKE_A, take(6, 7, 1, 0, 9), DRAINED], DUPLICATE_DELIVERY),
+        ([PUT_A, TAKE_A, take(6, 7, 1, 0, 9), DRAINED], FindingCode.DUPLICATE_DELIVERY.rule),
         # One value is delivered as two items.
-        ([PUT_A, TAKE_A, take(6, 7, 1, 1, 9, value=100), DRAINED], DUPLICATE_DELIVERY),
+        (
+            [PUT_A, TAKE_A, take(6, 7, 1, 1, 9, value=100), DRAINED],
+            FindingCode.DUPLICATE_DELIVERY.rule,
+        ),
         ([PUT_A, TAKE_A, take(6, 7, 1, 5, 9), DRAINED], UNEXPECTED_ITEM),
         # The take returns the other item's value.
         ([PUT_A, PUT_B, take(4, 5, 0, 0, 7, value=101), DRAINED], COPIED_ITEM),
@@ -110,11 +112,17 @@ def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
         ),
         # Item 0 was in the queue, but was skipped.
         ([PUT_A, PUT_B, take(4, 5, 0, 1, 7), take(6, 7, 1, 0, 9), DRAINED], ITEM_LOST),
-        ([PUT_A, PUT_B, take(4, 5, 0, 1, 7), take(4, 7, 1, 0, 9), DRAINED], OUT_OF_ORDER),
-        ([PUT_A, PUT_B, take(4, 5, 0, 0, 9), take(6, 7, 1, 1, 7), DRAINED], OUT_OF_ORDER),
+        (
+            [PUT_A, PUT_B, take(4, 5, 0, 1, 7), take(4, 7, 1, 0, 9), DRAINED],
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
+        ),
+        (
+            [PUT_A, PUT_B, take(4, 5, 0, 0, 9), take(6, 7, 1, 1, 7), DRAINED],
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
+        ),
         (
             [put(0, 1, 1, 3), put(2, 3, 0, 5), take(4, 5, 0, 0, 7), take(6, 7, 1, 1, 9), DRAINED],
-            OUT_OF_ORDER,
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
         ),
         ([PUT_A, PUT_B, TAKE_A, DRAINED], ITEM_LOST),
         ([PUT_A, PUT_B, TAKE_B, DRAINED], ITEM_LOST),
@@ -135,21 +143,31 @@ def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
             ],
             RENUMBERED_ITEM,
         ),
-        ([put(0, 1, 0, 9), put(2, 3, 1, 10), take(4, 5, 0, 0, 11), put(6, 7, 2, 10)], OUT_OF_ORDER),
+        (
+            [put(0, 1, 0, 9), put(2, 3, 1, 10), take(4, 5, 0, 0, 11), put(6, 7, 2, 10)],
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
+        ),
         # A put reuses the zxid of a take.
-        ([PUT_A, TAKE_A, put(6, 7, 1, 7), take(8, 9, 1, 1, 9), DRAINED], OUT_OF_ORDER),
+        (
+            [PUT_A, TAKE_A, put(6, 7, 1, 7), take(8, 9, 1, 1, 9), DRAINED],
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
+        ),
         # Two takes share a zxid.
-        ([PUT_A, PUT_B, TAKE_A, take(4.5, 7, 1, 1, 7), DRAINED], OUT_OF_ORDER),
+        (
+            [PUT_A, PUT_B, TAKE_A, take(4.5, 7, 1, 1, 7), DRAINED],
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
+        ),
         # Two puts share a zxid.
-        ([PUT_A, put(0.5, 3, 1, 3), TAKE_A, TAKE_B, DRAINED], OUT_OF_ORDER),
+        (
+            [PUT_A, put(0.5, 3, 1, 3), TAKE_A, TAKE_B, DRAINED],
+            FindingCode.OUT_OF_ORDER_DELIVERY.rule,
+        ),
     ],
 )
-def test_lost_duplicated_or_reordered_item_reports_its_rule(
-    parts: list[Any], rule: ConsistencyRule
-) -> None:
+def test_lost_duplicated_or_reordered_item_reports_its_rule(parts: list[Any], rule: Rule) -> None:
     result = check_queue(*parts)
     assert result.verdict == "invalid"
-    assert result.message is not None and result.message.startswith(rule.name)
+    assert result.message is not None and result.message.startswith(rule.label)
 
 
 def test_duplicate_take_report_shows_both_takes() -> None:

@@ -23,8 +23,8 @@ from tests.support.figure_geometry import (
 )
 from tests.support.seeds import Seeds
 from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import ClientPeriod, QuotedLogEntry
-from weaklink.checker.proof.findings import FindingCode
 from weaklink.checker.proof.proof import Proof, ProofEdge, ProofVertex
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example, with_proof
 from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.checker.proof.proof import ProofEdge
 from weaklink.harness.base.durations import MS, SECOND

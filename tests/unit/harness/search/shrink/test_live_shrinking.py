@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.interface import CheckResult
-from weaklink.checker.proof.findings import Finding, FindingCode
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.build.build import load_plan
