@@ -17,7 +17,7 @@ from tests.support.database_guarantees import (
 )
 from tests.support.paths import ROOT
 from weaklink.harness.interfaces.external_settings import ExternalCapabilities
-from weaklink.harness.interfaces.features import Feature, Task, group_by_step
+from weaklink.harness.interfaces.features import Feature, group_by_step
 from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
 from weaklink.harness.interfaces.system import SystemCapabilities
 
@@ -110,7 +110,7 @@ def format_tasks(declared: SystemCapabilities) -> Iterator[str]:
     yield "| Task | Effect | Versions |"
     yield "|---|---|---|"
     for task in declared.features:
-        if isinstance(task, Task):
+        if not task.is_spelling:
             yield f"| `{task.name}` | {task.description} | {format_versions(task)} |"
 
 

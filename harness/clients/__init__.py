@@ -1,6 +1,6 @@
 """The clients that systems and workloads share.
 
 - `coroutine` and `composite_ops` help to write clients as state machines.
-- `http`, `sql`, `redis` and `text_protocol` send the requests that a plan describes.
+- `http`, `redis` and `text_protocol` send the requests that a plan describes.
 - `response`, `envelope` and `outcome` classify responses and errors as ok, fail or indeterminate.
 """

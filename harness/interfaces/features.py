@@ -2,7 +2,8 @@
 
 A *spelling* is one of several equivalent requests for an operation, such as a write by UPDATE or by
 MERGE. A *task* is work that runs alongside the workload and must change nothing that clients see,
-such as rebuilding an index. Both are data that an adapter declares, so the checkers know neither.
+such as rebuilding an index. This module has what validation, searches and reports know about them.
+`systems.databases` has their requests. The checkers know neither.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ class Feature(Struct, frozen=True):
     Attributes:
         name: Its name in plans and reports, which is unique among the features of a database.
         description: One sentence for the reference.
+        step: What a spelling is an alternative for, such as "write" or "lookup". A task has none.
         since: The first version of the server that has it, if not all versions do.
         removed_in: The first version that no longer has it.
         conflict: Why the system's options rule it out, if they do, such as "needs two shards".
@@ -33,9 +35,15 @@ class Feature(Struct, frozen=True):
 
     name: str
     description: str
+    step: str = ""
     since: str = ""
     removed_in: str = ""
     conflict: str = ""
+
+    @property
+    def is_spelling(self) -> bool:
+        """Whether it is a spelling, and not a task."""
+        return bool(self.step)
 
     def explain_missing(self, version: str | None) -> str:
         """Return why a server lacks this feature, or "" if it has it.
@@ -55,25 +63,10 @@ class Feature(Struct, frozen=True):
         return self.conflict
 
 
-class Task(Feature, frozen=True):
-    """Work that the `maintenance` fault can run."""
-
-
-class Spelling(Feature, frozen=True, kw_only=True):
-    """One way to perform a step of an operation.
-
-    Attributes:
-        step: What it is an alternative for, such as "write" or "lookup". The first spelling of a
-            step is its default, which every version must have.
-    """
-
-    step: str
-
-
-def group_by_step(features: Iterable[Feature]) -> dict[str, list[Spelling]]:
-    """Return the spellings among `features` by their step, in their original order."""
-    groups: dict[str, list[Spelling]] = {}
+def group_by_step(features: Iterable[Feature]) -> dict[str, list[Feature]]:
+    """Return the spellings among `features` by their step. The first of each is its default."""
+    groups: dict[str, list[Feature]] = {}
     for feature in features:
-        if isinstance(feature, Spelling):
+        if feature.is_spelling:
             groups.setdefault(feature.step, []).append(feature)
     return groups

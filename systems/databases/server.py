@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import secrets
 from abc import abstractmethod
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
-from typing import Any, Generic, TypeVar
+from random import Random
+from typing import Any, Generic, Self, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,7 +23,7 @@ from weaklink.harness.clients.connection_throttle import ConnectionThrottle
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.features import Feature, Task
+from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import (
     DatabaseSettings,
@@ -30,8 +32,10 @@ from weaklink.harness.interfaces.server_settings import (
 )
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.machine.installer.spec import matches_version
+from weaklink.systems.databases.declarations import Deployment
 from weaklink.systems.databases.options import DatabaseOptions
-from weaklink.systems.databases.spellings import SpellingChooser
+from weaklink.systems.databases.spellings import SpellingChooser, Step
+from weaklink.systems.databases.tasks import Task, TaskContext
 
 OptionsT = TypeVar("OptionsT", bound=DatabaseOptions)
 # The section of the tables, queues and streams that Weaklink creates.
@@ -63,12 +67,18 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
     Attributes:
         options: The plan's options.
         server_package: What `version` installs, or None if no registry has the server.
+        tasks: The built-in tasks, in any version and for any options.
+        steps: The steps of the built-in operations, with their spellings.
+        workload: The name of the workload, once it is known.
+        password: The password of the servers' users.
         is_under_test: Whether the settings with the reason `TEST` apply. False for a service.
         serves_workload: Whether a built-in workload uses the database, and needs its tables.
         spellings: Chooses among the spellings that the plan enables.
     """
 
     server_package: ServerPackage | None = None
+    tasks: Sequence[Task[Self]] = ()
+    steps: Sequence[Step[Any]] = ()
     is_under_test = True
     serves_workload = True
     plan_section = ""  # The section of the plan's `settings`.
@@ -78,7 +88,9 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         self.options = options
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
         self.connection_throttle = ConnectionThrottle()
-        self._password = database_password()
+        self.password = database_password()
+        self._task_attempts = Counter[str]()
+        self.workload = ""
         self._declare_features()
         if options.version:
             self._select_version(options.version)
@@ -100,20 +112,16 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         addresses of all nodes, and `directory` is the node's working directory.
         """
 
-    @abstractmethod
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and tasks for these options and nodes, in any version.
+    def adapt_to_workload(self, name: str) -> None:
+        """Declare the tasks and spellings again, because some depend on the workload."""
+        self.workload = name
+        self._declare_features()
 
-        This is called during `__init__`, when only `options` and `nodes` are set.
-        """
+    def describe_spellings(self) -> Sequence[Feature]:
+        """Return the spellings for the capabilities. Only `options` and `spellings` are set yet."""
+        return self.spellings.features
 
-    @abstractmethod
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run one of the tasks from `list_features`, as `SupportsMaintenance` describes."""
-
-    async def run_statements(
-        self, statements: Sequence[str], node: NodeId, cluster: ClusterContext
-    ) -> None:
+    async def run_statements(self, statements: Sequence[str], task: TaskContext[Self]) -> None:
         """Run the statements of one of the plan's `tasks` in order, and raise the first error.
 
         A database that does not override this rejects the option.
@@ -121,11 +129,18 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         raise NotImplementedError
 
     async def run_maintenance(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run a built-in task, or one that the plan defines."""
+        """Make one attempt at a built-in task, or at one that the plan defines."""
+        self._task_attempts[task] += 1
+        context = self._make_task_context(task, node, cluster)
         if task in self.options.tasks:
-            await self.run_statements(self.options.tasks[task], node, cluster)
+            await self.run_statements(self.options.tasks[task], context)
         else:
-            await self.run_task(task, node, cluster)
+            await self._get_task(task).run(context)
+
+    async def finish_maintenance(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
+        """Undo what a built-in task has left behind."""
+        if task not in self.options.tasks and (finish := self._get_task(task).finish):
+            await finish(self._make_task_context(task, node, cluster))
 
     @property
     def can_install_server(self) -> bool:
@@ -137,12 +152,12 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
 
     def export_state(self) -> str:
         """Return the password."""
-        return self._password
+        return self.password
 
     def import_state(self, password: str) -> None:
         """Use the password with which the restored files were created."""
         register_secret(password)
-        self._password = password
+        self.password = password
 
     def plan_settings(self, node: NodeId) -> Iterable[ServerSetting]:
         """Return the server settings for `node` that the plan's `settings` option specifies."""
@@ -199,21 +214,38 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         return [DatabaseSettings(self.name, tuple(settings.values()))]
 
     def _declare_features(self) -> None:
-        """Add the features to the capabilities, and check those that the plan names."""
+        """Add the spellings and tasks to the capabilities, and check those that the plan names."""
         options = self.options
-        features = tuple(
-            replace(feature, conflict=feature.explain_missing(options.version))
-            for feature in self.list_features()
+        deployment = Deployment(
+            options=options,
+            system=self.name,
+            version=options.version,
+            nodes=len(self.nodes),
+            workload=self.workload,
         )
+        self.spellings = SpellingChooser(self.steps, options.spellings, deployment)
+        tasks = [feature for task in self.tasks if (feature := task.describe(deployment))]
+        features = (*self.describe_spellings(), *tasks)
         raise_errors(self._find_invalid_tasks(features))
-        self.spellings = SpellingChooser(features, options.spellings, options.version)
-        tasks = [
-            feature.name
-            for feature in features
-            if isinstance(feature, Task) and not feature.conflict
-        ]
+        available = [task.name for task in tasks if not task.conflict]
         self.capabilities = replace(
-            self.capabilities, features=features, maintenance_tasks=(*tasks, *options.tasks)
+            self.capabilities, features=features, maintenance_tasks=(*available, *options.tasks)
+        )
+
+    def _get_task(self, name: str) -> Task[Self]:
+        return next(task for task in self.tasks if task.name == name)
+
+    def _make_task_context(
+        self, task: str, node: NodeId, cluster: ClusterContext
+    ) -> TaskContext[Self]:
+        attempt = self._task_attempts[task]
+        return TaskContext(
+            database=self,
+            node=node,
+            cluster=cluster,
+            attempt=attempt,
+            number=self._task_attempts.total(),
+            rng=Random(f"{task}/{attempt}"),
         )
 
     def _find_invalid_tasks(self, features: Sequence[Feature]) -> Iterator[OptionError]:

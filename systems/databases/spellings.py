@@ -1,14 +1,11 @@
-"""Choose among the equivalent requests for an operation, and record the choice in its completion.
-
-See `harness.interfaces.features` for the declarations.
-"""
+"""How a database declares the equivalent requests for an operation, and how clients choose one."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from random import Random
-from typing import Any
+from typing import Any, Generic, TypeVar
 from zlib import crc32
 
 from msgspec import UNSET
@@ -17,51 +14,89 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.history.op import SPELLINGS_REPORT, Op
-from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature, group_by_step
+from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature
+from weaklink.systems.databases.declarations import Deployment, FeatureDeclaration
+
+PayloadT = TypeVar("PayloadT")
+PayloadT_co = TypeVar("PayloadT_co", covariant=True)
+
+
+class Spelling(FeatureDeclaration, Generic[PayloadT_co], frozen=True):
+    """One way to perform a step of an operation.
+
+    Attributes:
+        payload: What the client needs for it, such as a statement, or a function that builds a
+            request. It is None if the client has code of its own for the spelling. Where that does
+            not identify it, the spelling is a constant, with which the client compares its choice.
+    """
+
+    payload: PayloadT_co
+
+
+class Step(Generic[PayloadT]):
+    """A part of an operation, such as finding a row, and the ways to perform it.
+
+    Attributes:
+        name: Its name in the reference. Steps of one database with the same name are one step.
+        spellings: The alternatives. The first is the default, which every version must have.
+    """
+
+    def __init__(self, name: str, *spellings: Spelling[PayloadT]) -> None:
+        self.name = name
+        self.spellings = spellings
 
 
 class SpellingChooser:
     """The spellings that a plan enables. A step for which it names none keeps its default.
 
     Args:
-        features: The features of the database.
+        steps: The steps of the database's operations.
         names: The value of the option `spellings`.
-        version: The server's version, if the plan names one.
+        deployment: Decides which spellings are available.
 
     Raises:
         OptionErrors: If a name is unknown, or the server lacks that spelling.
 
     Attributes:
-        choices: The enabled spellings of each step.
+        features: The descriptions of all spellings.
         is_recorded: Whether completions list their spellings, because the plan names some.
     """
 
     def __init__(
-        self, features: Sequence[Feature], names: Sequence[str], version: str | None = None
+        self, steps: Sequence[Step[Any]], names: Sequence[str], deployment: Deployment[Any]
     ) -> None:
-        raise_errors(find_invalid_spellings(features, names, version))
+        self.features = describe_spellings(steps, deployment)
+        raise_errors(find_invalid_spellings(self.features, names))
         self.is_recorded = bool(names)
-        self.choices: dict[str, list[str]] = {}
-        for step, spellings in group_by_step(features).items():
-            enabled = [
-                spelling.name
-                for spelling in spellings
-                if spelling.name in names
-                or (ALL_SPELLINGS in names and not spelling.explain_missing(version))
-            ]
-            self.choices[step] = enabled or [spellings[0].name]
+        wanted = set(names)
+        if ALL_SPELLINGS in names:
+            wanted = {feature.name for feature in self.features if not feature.conflict}
+        declared: dict[str, list[Spelling[Any]]] = {}
+        for step in steps:
+            declared.setdefault(step.name, []).extend(step.spellings)
+        self._enabled = {
+            step: [spelling for spelling in spellings if spelling.name in wanted] or spellings[:1]
+            for step, spellings in declared.items()
+        }
+        self._enabled_names = {
+            spelling.name for spellings in self._enabled.values() for spelling in spellings
+        }
 
-    def is_enabled(self, name: str) -> bool:
+    def list_enabled(self, step: Step[PayloadT]) -> Sequence[Spelling[PayloadT]]:
+        """Return the spellings of a step that clients may use."""
+        return self._enabled[step.name]
+
+    def is_enabled(self, spelling: Spelling[Any]) -> bool:
         """Return whether clients may use a spelling, which may need an index or a setting."""
-        return any(name in choices for choices in self.choices.values())
+        return spelling.name in self._enabled_names
 
-    def choose_for_key(self, step: str, key: Any) -> str:
+    def choose_for_key(self, step: Step[PayloadT], key: Any) -> Spelling[PayloadT]:
         """Return the spelling of a step that must be the same in all operations on `key`.
 
         Use it for the way in which a key is stored. The result depends only on `str(key)`.
         """
-        choices = self.choices[step]
-        return choices[crc32(f"{step}/{key}".encode()) % len(choices)]
+        choices = self.list_enabled(step)
+        return choices[crc32(f"{step.name}/{key}".encode()) % len(choices)]
 
     def start_operation(self, op: Op) -> OperationSpellings:
         """Return the source of all choices for the invocation `op`."""
@@ -82,7 +117,9 @@ class OperationSpellings:
         op = self._op
         return Random(f"{op.index}/{op.time}/{op.key}/{op.value}")
 
-    def choose(self, step: str, among: Sequence[str] = ()) -> str:
+    def choose(
+        self, step: Step[PayloadT], among: Sequence[Spelling[PayloadT]] = ()
+    ) -> Spelling[PayloadT]:
         """Return one of the enabled spellings of `step`. Each call makes a new choice.
 
         Args:
@@ -90,18 +127,19 @@ class OperationSpellings:
             among: The spellings that are possible here, if not all are. The first is the result if
                 none of them is enabled.
         """
-        choices = self._chooser.choices[step]
+        choices = self._chooser.list_enabled(step)
         if among:
-            choices = [name for name in choices if name in among] or [among[0]]
-        name = choices[0] if len(choices) == 1 else self.rng.choice(choices)
-        self._used[name] = None
-        return name
+            possible = {spelling.name for spelling in among}
+            choices = [spelling for spelling in choices if spelling.name in possible] or among[:1]
+        spelling = choices[0] if len(choices) == 1 else self.rng.choice(choices)
+        self._used[spelling.name] = None
+        return spelling
 
-    def choose_for_key(self, step: str, key: Any) -> str:
+    def choose_for_key(self, step: Step[PayloadT], key: Any) -> Spelling[PayloadT]:
         """Return and remember the result of `SpellingChooser.choose_for_key`."""
-        name = self._chooser.choose_for_key(step, key)
-        self._used[name] = None
-        return name
+        spelling = self._chooser.choose_for_key(step, key)
+        self._used[spelling.name] = None
+        return spelling
 
     def record(self, completion: Op) -> Op:
         """Return `completion` with the chosen spellings, if the plan has the option `spellings`."""
@@ -111,13 +149,21 @@ class OperationSpellings:
         return replace(completion, report={**report, SPELLINGS_REPORT: list(self._used)})
 
 
+def describe_spellings(steps: Iterable[Step[Any]], deployment: Deployment[Any]) -> list[Feature]:
+    """Return the spellings that some version of the deployed system has, in their order."""
+    return [
+        feature
+        for step in steps
+        for spelling in step.spellings
+        if (feature := spelling.describe(deployment, step.name))
+    ]
+
+
 def find_invalid_spellings(
-    features: Sequence[Feature], names: Sequence[str], version: str | None
+    spellings: Iterable[Feature], names: Sequence[str]
 ) -> Iterator[OptionError]:
     """Yield an error for each name in the option `spellings` that the server does not have."""
-    known = {
-        spelling.name: spelling for group in group_by_step(features).values() for spelling in group
-    }
+    known = {spelling.name: spelling for spelling in spellings}
     for index, name in enumerate(names):
         path = ("spellings", index)
         if name == ALL_SPELLINGS:
@@ -125,5 +171,5 @@ def find_invalid_spellings(
         if name not in known:
             hint = suggest_spelling(name, known) if known else "this system has none"
             yield OptionError(path, f"unknown spelling {name!r}: {hint}", OptionCode.UNKNOWN_NAME)
-        elif reason := known[name].explain_missing(version):
-            yield OptionError(path, f"the spelling {name!r} {reason}", OptionCode.UNSUPPORTED)
+        elif conflict := known[name].conflict:
+            yield OptionError(path, f"the spelling {name!r} {conflict}", OptionCode.UNSUPPORTED)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature, Spelling
+from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.cluster_config import try_settings
@@ -35,7 +35,7 @@ def list_searched_spellings(base: ResolvedPlan) -> list[str]:
     return [
         feature.name
         for feature in get_features(base.system)
-        if isinstance(feature, Spelling)
+        if feature.is_spelling
         and not feature.conflict
         and feature.name not in base.plan.fuzz.excluded_features
     ]
@@ -76,7 +76,7 @@ def list_spellings(plan: Plan) -> list[str]:
     return [
         feature.name
         for feature in get_features(ResolvedPlan(plan).system)
-        if isinstance(feature, Spelling) and not feature.conflict
+        if feature.is_spelling and not feature.conflict
     ]
 
 

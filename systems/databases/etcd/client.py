@@ -187,8 +187,8 @@ class EtcdClient:
             request = {"compare": [condition], "success": [put], "failure": [get]}
             return await self._execute({"request_txn": request}, choices)
 
-        spelling = choices.choose("cas")
-        if spelling == "compare-mod-revision":
+        compare = choices.choose(forms.CAS).payload
+        if compare is None:
             # This read decides the outcome of a mismatch, so it is linearizable in any `read_mode`.
             found = await self._execute(get, choices)
             while True:
@@ -200,7 +200,7 @@ class EtcdClient:
                     return ok(op, op.value, position=header_revision(response))
                 found = response["responses"][0]["response_range"]
         else:
-            response = await put_if(forms.compare_value(key, expected, spelling))
+            response = await put_if(compare(key, expected))
             if response.get("succeeded"):
                 return ok(op, op.value, position=header_revision(response))
             found = response["responses"][0]["response_range"]
@@ -218,11 +218,11 @@ class EtcdClient:
     async def _elements(self, op: Op, choices: OperationSpellings) -> Op:
         """Read all elements of the set `op.key` at one revision."""
         prefix = encode_prefix(f"s{op.key}/")
-        spelling = choices.choose("elements")
-        if spelling == "list-in-pages":
+        make_ranges = choices.choose(forms.ELEMENTS).payload
+        if make_ranges is None:
             responses = await self._get_pages(prefix, choices)
         else:
-            responses = await self._get(forms.make_listing(prefix, spelling, choices.rng), choices)
+            responses = await self._get(make_ranges(prefix, choices.rng), choices)
         kvs = [kv for response in responses for kv in response.get("kvs", ())]
         return ok(op, sort_elements(map(_decode_value, kvs)))
 
@@ -252,17 +252,17 @@ class EtcdClient:
     ) -> list[Message]:
         """Return the steps of an operation that only reads, and may do so at a fixed revision."""
         options: Message = {"serializable": self._options.has_serializable_reads}
-        if choices.choose("revision") == "read-at-revision":
+        if choices.choose(forms.REVISION) is forms.READ_AT_REVISION:
             current = await self._post("kv/range", {"key": forms.ABSENT_KEY, **options})
             options["revision"] = header_revision(current)
         return [{"request_range": keys | options} for keys in ranges]
 
     async def _make_put(self, key: str, value: str, choices: OperationSpellings) -> Message:
-        spelling = choices.choose("put")
-        if spelling == "put-with-lease":
-            lease = await self._post("lease/grant", {"TTL": ENDLESS_LEASE_TTL_S})
-            return {"request_put": {"key": key, "value": value, "lease": lease["ID"]}}
-        return forms.make_put(key, value, spelling)
+        put = {"key": key, "value": value}
+        if make_request := choices.choose(forms.PUT).payload:
+            return make_request(put)
+        lease = await self._post("lease/grant", {"TTL": ENDLESS_LEASE_TTL_S})
+        return {"request_put": {**put, "lease": lease["ID"]}}
 
     async def _update(self, op: Op, step: Message, choices: OperationSpellings) -> Op:
         response = await self._execute(step, choices)
@@ -274,7 +274,7 @@ class EtcdClient:
         Returns:
             The step's own response, with the header of the whole request.
         """
-        request, depth = forms.wrap_step(step, choices)
+        request, depth = choices.choose(forms.REQUEST).payload(step, choices.rng)
         ((kind, body),) = request.items()
         response = await self._post(STEP_PATHS[kind], body)
         header = response["header"]

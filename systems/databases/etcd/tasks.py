@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import Counter
-from random import Random
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from msgspec import json
 
 from weaklink.harness.clients.http_transport import NodeHttpConnection
-from weaklink.harness.importers.etcd_report import COMPACTED_ERROR
-from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.importers.etcd_report import COMPACTED_ERROR, WORKLOAD_NAME
+from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.databases.declarations import Requirement
 from weaklink.systems.databases.etcd.gateway import (
     EtcdServerError,
     Message,
@@ -26,7 +26,10 @@ from weaklink.systems.databases.etcd.gateway import (
     open_stream,
     post_json,
 )
+from weaklink.systems.databases.etcd.options import EtcdOptions
 from weaklink.systems.databases.etcd.spellings import ABSENT_KEY
+from weaklink.systems.databases.server import BuiltInDatabase
+from weaklink.systems.databases.tasks import Task, TaskContext
 
 BULK_PREFIX = "bulk/"
 BULK_KEYS = 1000
@@ -46,218 +49,265 @@ WATCHERS = 50
 WATCHED_REVISIONS = 50
 WATCH_DURATION_S = 0.5
 
-_TASKS_THAT_KEEP_REVISIONS = {
-    "defragment": "Rewrites the database file.",
-    "snapshot": "Streams a backup of the database, and discards it.",
-    "hash": "Commits the database's pending writes, and computes its hash.",
-    "alarms": "Lists the alarms, and disarms the member's alarm for lack of space.",
-    "scan": "Reads all keys, sorted by their values.",
-    "watchers": f"Opens {WATCHERS} watches at recent revisions, and drops their connection.",
-    "leases": "Grants, renews, lists and revokes leases without keys, and lets others expire.",
-    "users": "Adds a user and a role with permissions, and deletes them. Authentication stays off.",
-    BULK_LOAD: "Appends 6,100 entries to the Raft log, so that a member that misses them needs a "
-    "snapshot if `snapshot_every` is at most 1000. It also writes up to 12 MB to unrelated keys, "
-    "except with `etcd-robustness`.",
-}
-_TASKS_THAT_CHANGE_REVISIONS = {
-    "compact": "Discards old revisions on all members.",
-    "compact-partly": "Discards the revisions before a recent one, in the background.",
-    "bulk-delete": "Deletes the keys of `bulk-load` with one request.",
-    "touch": "Gives the registers and lists new revisions with the same values.",
-    "leased-keys": "Attaches unrelated keys to two leases, revokes one, and lets the other expire.",
-    "election": "Campaigns in an unrelated election, proclaims a value, and resigns.",
-}
+
+_Context = TaskContext[BuiltInDatabase[EtcdOptions]]
+_Post = Callable[..., Awaitable[Message]]  # Called as `await post(path, **fields)`.
 
 
-def list_tasks(*, may_write: bool) -> list[Task]:
-    """Return all tasks. Unless `may_write`, those that change the revisions have a conflict."""
-    conflict = "" if may_write else "creates or discards revisions, which the workload checks"
-    tasks = [Task(name, text) for name, text in _TASKS_THAT_KEEP_REVISIONS.items()]
-    for name, text in _TASKS_THAT_CHANGE_REVISIONS.items():
-        tasks.append(Task(name, text, conflict=conflict))
-    return tasks
+@contextlib.asynccontextmanager
+async def _connect(node: NodeAddress) -> AsyncIterator[_Post]:
+    async with NodeHttpConnection(node) as http:
+        yield lambda path, /, **request: post_json(http, path, request)
 
 
-class EtcdTaskRunner:
-    """Runs the tasks of one cluster.
-
-    Args:
-        may_write: Whether `bulk-load` may create revisions.
-    """
-
-    def __init__(self, *, may_write: bool = True) -> None:
-        self._may_write = may_write
-        self._attempts = Counter[str]()
-
-    async def run(self, task: str, node: NodeAddress) -> None:
-        """Run a task through `node`, and raise its first error."""
-        self._attempts[task] += 1
-        async with NodeHttpConnection(node) as http:
-            attempt = _EtcdTaskAttempt(node, http, self._attempts[task], self._may_write)
-            await getattr(attempt, task.replace("-", "_"))()
+async def _defragment(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        await post("maintenance/defragment")
 
 
-class _EtcdTaskAttempt:
-    """One execution of a task, by the method of the same name.
+async def _stream_snapshot(task: _Context) -> None:
+    reader, writer = await open_stream(task.address, "maintenance/snapshot", b"{}")
+    with contextlib.closing(writer):
+        last_line = b""
+        async for line in reader:
+            last_line = line
+    if not last_line.startswith(b'{"result"'):
+        raise EtcdServerError(f"the snapshot ended with {last_line[:200]!r}")
 
-    The objects that it creates are named after `number`, so that attempts can overlap.
-    """
 
-    def __init__(
-        self, node: NodeAddress, http: NodeHttpConnection, number: int, may_write: bool
-    ) -> None:
-        self._node = node
-        self._http = http
-        self._number = number
-        self._may_write = may_write
+async def _hash_database(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        await post("maintenance/hash")
 
-    async def defragment(self) -> None:
-        await self._post("maintenance/defragment")
 
-    async def snapshot(self) -> None:
-        reader, writer = await open_stream(self._node, "maintenance/snapshot", b"{}")
-        with contextlib.closing(writer):
-            last_line = b""
-            async for line in reader:
-                last_line = line
-        if not last_line.startswith(b'{"result"'):
-            raise EtcdServerError(f"the snapshot ended with {last_line[:200]!r}")
+async def _disarm_alarm(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        await post("maintenance/alarm", action="GET")
+        member = (await post("maintenance/status"))["header"]["member_id"]
+        await post("maintenance/alarm", action="DEACTIVATE", alarm="NOSPACE", memberID=member)
 
-    async def hash(self) -> None:
-        await self._post("maintenance/hash")
 
-    async def alarms(self) -> None:
-        await self._post("maintenance/alarm", action="GET")
-        header = (await self._post("maintenance/status"))["header"]
-        await self._post(
-            "maintenance/alarm", action="DEACTIVATE", alarm="NOSPACE", memberID=header["member_id"]
-        )
+async def _scan(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        await post("kv/range", **encode_prefix(""), sort_target="VALUE", limit=10)
 
-    async def scan(self) -> None:
-        await self._post("kv/range", **encode_prefix(""), sort_target="VALUE", limit=10)
 
-    async def watchers(self) -> None:
-        revision = await self._fetch_revision()
-        rng = Random(self._number)
-        body = b""
-        for _ in range(WATCHERS):
-            watch = {
-                **encode_prefix(rng.choice(("k", "s", "lock/", "leased/"))),
-                "start_revision": max(0, revision - rng.randrange(WATCHED_REVISIONS)),
-                "filters": rng.choice(([], ["NOPUT"], ["NOPUT"], ["NODELETE"])),
-                "prev_kv": rng.random() < 0.5,
-                "fragment": rng.random() < 0.5,
-            }
-            body += json.encode({"create_request": watch})
-        reader, writer = await open_stream(self._node, "watch", body)
-        with contextlib.closing(writer):
-            await reader.readuntil(b'"created"')
-            await asyncio.sleep(WATCH_DURATION_S)
+async def _open_watches(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        revision = await _fetch_revision(post)
+    rng = task.rng
+    body = b""
+    for _ in range(WATCHERS):
+        watch = {
+            **encode_prefix(rng.choice(("k", "s", "lock/", "leased/"))),
+            "start_revision": max(0, revision - rng.randrange(WATCHED_REVISIONS)),
+            "filters": rng.choice(([], ["NOPUT"], ["NOPUT"], ["NODELETE"])),
+            "prev_kv": rng.random() < 0.5,
+            "fragment": rng.random() < 0.5,
+        }
+        body += json.encode({"create_request": watch})
+    reader, writer = await open_stream(task.address, "watch", body)
+    with contextlib.closing(writer):
+        await reader.readuntil(b'"created"')
+        await asyncio.sleep(WATCH_DURATION_S)
 
-    async def leases(self) -> None:
-        leases = [await self._grant_lease() for _ in range(6)]
-        await self._post("lease/leases")
+
+async def _use_leases(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        leases = [await _grant_lease(post) for _ in range(6)]
+        await post("lease/leases")
         for lease in leases[3:]:
-            await self._post("lease/keepalive", ID=lease)
-            await self._post("lease/timetolive", ID=lease, keys=True)
-            await self._post("lease/revoke", ID=lease)
+            await post("lease/keepalive", ID=lease)
+            await post("lease/timetolive", ID=lease, keys=True)
+            await post("lease/revoke", ID=lease)
 
-    async def users(self) -> None:
-        name = f"task{self._number}"
-        keys = encode_prefix("k")
-        await self._post("auth/role/add", name=name)
-        await self._post("auth/role/grant", name=name, perm={**keys, "permType": "READWRITE"})
-        await self._post("auth/user/add", name=name, options={"no_password": True})
-        await self._post("auth/user/grant", user=name, role=name)
-        await self._post("auth/role/revoke", role=name, **keys)
-        await self._post("auth/role/delete", role=name)
-        await self._post("auth/user/delete", name=name)
 
-    async def bulk_load(self) -> None:
-        if self._may_write:
-            await self._write_bulk_keys()
-        streams = (self._append_entries() for _ in range(BULK_CONNECTIONS))
-        for error in await asyncio.gather(*streams, return_exceptions=True):
-            if error:
-                raise error
+async def _add_and_delete_user(task: _Context) -> None:
+    name = f"task{task.attempt}"
+    keys = encode_prefix("k")
+    async with _connect(task.address) as post:
+        await post("auth/role/add", name=name)
+        await post("auth/role/grant", name=name, perm={**keys, "permType": "READWRITE"})
+        await post("auth/user/add", name=name, options={"no_password": True})
+        await post("auth/user/grant", user=name, role=name)
+        await post("auth/role/revoke", role=name, **keys)
+        await post("auth/role/delete", role=name)
+        await post("auth/user/delete", name=name)
 
-    async def compact(self) -> None:
-        await self._compact(await self._fetch_revision(), physical=True)
 
-    async def compact_partly(self) -> None:
-        revision = await self._fetch_revision() - Random(self._number).randint(1, 20)
-        await self._compact(max(1, revision), physical=False)
+async def _load_bulk(task: _Context) -> None:
+    node = task.cluster.addresses[task.cluster.leader or task.node]  # This saves forwarding.
+    if task.database.workload != WORKLOAD_NAME:
+        await _write_bulk_keys(task, node)
+    streams = (_append_entries(node) for _ in range(BULK_CONNECTIONS))
+    for error in await asyncio.gather(*streams, return_exceptions=True):
+        if error:
+            raise error
 
-    async def bulk_delete(self) -> None:
-        await self._post("kv/deleterange", **encode_prefix(BULK_PREFIX))
 
-    async def touch(self) -> None:
-        newest = {"sort_target": "MOD", "sort_order": "DESCEND", "limit": 20}
-        response = await self._post("kv/range", **encode_prefix("k"), **newest, keys_only=True)
+async def _write_bulk_keys(task: _Context, node: NodeAddress) -> None:
+    size = LARGE_VALUE_BYTES if task.attempt <= LARGE_LOADS else SMALL_VALUE_BYTES
+    async with _connect(node) as post:
+        for start in range(0, BULK_KEYS, BULK_KEYS_PER_TXN):
+            steps = []
+            for index in range(start, start + BULK_KEYS_PER_TXN):
+                key = encode_base64(f"{BULK_PREFIX}{index}")
+                value = encode_base64(task.rng.randbytes(size))
+                steps.append({"request_put": {"key": key, "value": value}})
+            await post("kv/txn", success=steps)
+
+
+async def _append_entries(node: NodeAddress) -> None:
+    """Delete an absent key many times, which takes log entries but no revision.
+
+    The requests are pipelined and the responses only counted, so that the controller has almost
+    nothing to do.
+    """
+    body = json.encode({"key": ABSENT_KEY})
+    head = b"POST /v3/kv/deleterange HTTP/1.1\r\nHost: etcd\r\nContent-Length: %d" % len(body)
+    request = head + b"\r\n\r\n" + body
+    last_request = head + b"\r\nConnection: close\r\n\r\n" + body
+    reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
+    with contextlib.closing(writer):
+        writer.write(request * (ENTRIES_PER_CONNECTION - 1) + last_request)
+        responses = await reader.read()
+    if responses.count(b"HTTP/1.1 200") < ENTRIES_PER_CONNECTION:
+        raise EtcdServerError("some requests of the load failed")
+
+
+async def _compact_all(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        await _compact(post, await _fetch_revision(post), physical=True)
+
+
+async def _compact_partly(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        revision = await _fetch_revision(post) - task.rng.randint(1, 20)
+        await _compact(post, max(1, revision), physical=False)
+
+
+async def _compact(post: _Post, revision: int, *, physical: bool) -> None:
+    try:
+        await post("kv/compaction", revision=revision, physical=physical)
+    except EtcdServerError as error:
+        if COMPACTED_ERROR not in str(error):  # Otherwise an earlier task has done the work.
+            raise
+
+
+async def _delete_bulk(task: _Context) -> None:
+    async with _connect(task.address) as post:
+        await post("kv/deleterange", **encode_prefix(BULK_PREFIX))
+
+
+async def _touch_keys(task: _Context) -> None:
+    newest = {"sort_target": "MOD", "sort_order": "DESCEND", "limit": 20}
+    async with _connect(task.address) as post:
+        response = await post("kv/range", **encode_prefix("k"), **newest, keys_only=True)
         steps = []
         for kv in response.get("kvs", ()):
             exists = {"key": kv["key"], "target": "VERSION", "result": "GREATER", "version": 0}
             put = {"key": kv["key"], "ignore_value": True, "ignore_lease": True}
             steps.append({"request_txn": {"compare": [exists], "success": [{"request_put": put}]}})
-        await self._post("kv/txn", success=steps)
+        await post("kv/txn", success=steps)
 
-    async def leased_keys(self) -> None:
+
+async def _attach_keys_to_leases(task: _Context) -> None:
+    async with _connect(task.address) as post:
         for _ in range(2):
-            lease = await self._grant_lease()
+            lease = await _grant_lease(post)
             keys = [encode_base64(f"leased/{lease}/{index}") for index in range(20)]
             puts = [{"request_put": {"key": key, "value": key, "lease": lease}} for key in keys]
-            await self._post("kv/txn", success=puts)
-        await self._post("lease/revoke", ID=lease)
+            await post("kv/txn", success=puts)
+        await post("lease/revoke", ID=lease)
 
-    async def election(self) -> None:
-        name = encode_base64(f"election/{self._number}")
-        lease = await self._grant_lease()
-        leader = (await self._post("election/campaign", name=name, lease=lease))["leader"]
-        await self._post("election/proclaim", leader=leader, value=name)
-        await self._post("election/resign", leader=leader)
 
-    async def _compact(self, revision: int, *, physical: bool) -> None:
-        try:
-            await self._post("kv/compaction", revision=revision, physical=physical)
-        except EtcdServerError as error:
-            if COMPACTED_ERROR not in str(error):  # Otherwise an earlier task has done the work.
-                raise
+async def _campaign(task: _Context) -> None:
+    name = encode_base64(f"election/{task.attempt}")
+    async with _connect(task.address) as post:
+        lease = await _grant_lease(post)
+        leader = (await post("election/campaign", name=name, lease=lease))["leader"]
+        await post("election/proclaim", leader=leader, value=name)
+        await post("election/resign", leader=leader)
 
-    async def _write_bulk_keys(self) -> None:
-        rng = Random(self._number)
-        size = LARGE_VALUE_BYTES if self._number <= LARGE_LOADS else SMALL_VALUE_BYTES
-        for start in range(0, BULK_KEYS, BULK_KEYS_PER_TXN):
-            steps = []
-            for index in range(start, start + BULK_KEYS_PER_TXN):
-                key = encode_base64(f"{BULK_PREFIX}{index}")
-                value = encode_base64(rng.randbytes(size))
-                steps.append({"request_put": {"key": key, "value": value}})
-            await self._post("kv/txn", success=steps)
 
-    async def _append_entries(self) -> None:
-        """Delete an absent key many times, which takes log entries but no revision.
+async def _grant_lease(post: _Post) -> str:
+    return str((await post("lease/grant", TTL=SHORT_LEASE_TTL_S))["ID"])
 
-        The requests are pipelined and the responses only counted, so that the controller has almost
-        nothing to do.
-        """
-        body = json.encode({"key": ABSENT_KEY})
-        head = b"POST /v3/kv/deleterange HTTP/1.1\r\nHost: etcd\r\nContent-Length: %d" % len(body)
-        request = head + b"\r\n\r\n" + body
-        last_request = head + b"\r\nConnection: close\r\n\r\n" + body
-        reader, writer = await asyncio.open_connection(
-            self._node.address, self._node.ports["client"]
-        )
-        with contextlib.closing(writer):
-            writer.write(request * (ENTRIES_PER_CONNECTION - 1) + last_request)
-            responses = await reader.read()
-        if responses.count(b"HTTP/1.1 200") < ENTRIES_PER_CONNECTION:
-            raise EtcdServerError("some requests of the load failed")
 
-    async def _grant_lease(self) -> str:
-        return str((await self._post("lease/grant", TTL=SHORT_LEASE_TTL_S))["ID"])
+async def _fetch_revision(post: _Post) -> int:
+    return header_revision(await post("maintenance/status"))
 
-    async def _fetch_revision(self) -> int:
-        return header_revision(await self._post("maintenance/status"))
 
-    async def _post(self, path: str, /, **request: object) -> Message:
-        return await post_json(self._http, path, request)
+_UNCHECKED_REVISIONS = Requirement[EtcdOptions](
+    "creates or discards revisions, which the workload checks",
+    lambda deployment: deployment.workload != WORKLOAD_NAME,
+)
+TASKS: tuple[Task[BuiltInDatabase[EtcdOptions]], ...] = (
+    Task("defragment", "Rewrites the database file.", _defragment),
+    Task("snapshot", "Streams a backup of the database, and discards it.", _stream_snapshot),
+    Task("hash", "Commits the database's pending writes, and computes its hash.", _hash_database),
+    Task(
+        "alarms",
+        "Lists the alarms, and disarms the member's alarm for lack of space.",
+        _disarm_alarm,
+    ),
+    Task("scan", "Reads all keys, sorted by their values.", _scan),
+    Task(
+        "watchers",
+        f"Opens {WATCHERS} watches at recent revisions, and drops their connection.",
+        _open_watches,
+    ),
+    Task(
+        "leases",
+        "Grants, renews, lists and revokes leases without keys, and lets others expire.",
+        _use_leases,
+    ),
+    Task(
+        "users",
+        "Adds a user and a role with permissions, and deletes them. Authentication stays off.",
+        _add_and_delete_user,
+    ),
+    Task(
+        BULK_LOAD,
+        "Appends 6,100 entries to the Raft log, so that a member that misses them needs a "
+        "snapshot if `snapshot_every` is at most 1000. It also writes up to 12 MB to unrelated "
+        "keys, except with `etcd-robustness`.",
+        _load_bulk,
+    ),
+    Task(
+        "compact",
+        "Discards old revisions on all members.",
+        _compact_all,
+        needs=(_UNCHECKED_REVISIONS,),
+    ),
+    Task(
+        "compact-partly",
+        "Discards the revisions before a recent one, in the background.",
+        _compact_partly,
+        needs=(_UNCHECKED_REVISIONS,),
+    ),
+    Task(
+        "bulk-delete",
+        "Deletes the keys of `bulk-load` with one request.",
+        _delete_bulk,
+        needs=(_UNCHECKED_REVISIONS,),
+    ),
+    Task(
+        "touch",
+        "Gives the registers and lists new revisions with the same values.",
+        _touch_keys,
+        needs=(_UNCHECKED_REVISIONS,),
+    ),
+    Task(
+        "leased-keys",
+        "Attaches unrelated keys to two leases, revokes one, and lets the other expire.",
+        _attach_keys_to_leases,
+        needs=(_UNCHECKED_REVISIONS,),
+    ),
+    Task(
+        "election",
+        "Campaigns in an unrelated election, proclaims a value, and resigns.",
+        _campaign,
+        needs=(_UNCHECKED_REVISIONS,),
+    ),
+)

@@ -74,7 +74,7 @@ class MongoOperations:
 
     async def compare_and_set(self, key: Any, old: Any, new: Any) -> bool:
         """Set a register if it has the value `old`, and return whether a document matched."""
-        if self._choices.choose("cas") == "cas-by-filter":
+        if self._choices.choose(forms.CAS) is forms.CAS_BY_FILTER:
             condition = {"value": old}
         elif old is None:
             document = {"_id": str(key), "value": new, **self._make_fixed_fields(key)}
@@ -88,16 +88,16 @@ class MongoOperations:
 
     async def append(self, key: Any, value: Any) -> None:
         """Extend a list, in a transaction."""
-        spelling = self._choices.choose("change")
+        make_update = self._choices.choose(forms.CHANGE).payload
         where = forms.make_write_filter(key, self._choices)
-        if spelling == "replacement":
+        if make_update is None:
             items = await self.read(key)
             is_damaged = not isinstance(items, list | None)
             extended = [items, value] if is_damaged else [*(items or ()), value]
             replacement = self._make_replacement(key, extended)
             statement = _WriteStatement(where, replacement=replacement, upsert=True)
         else:
-            update = forms.make_update(spelling, value, self._make_fixed_fields(key), appends=True)
+            update = make_update(value, self._make_fixed_fields(key), True)
             statement = _WriteStatement(where, update, upsert=True)
         await self._send(self._get_collection(key), statement)
 
@@ -122,7 +122,7 @@ class MongoOperations:
         """Add an element to a set."""
         collection = self._database[ELEMENTS]
         document = {"key": str(key), "value": element}
-        if self._choices.choose("add") == "add-by-upsert":
+        if self._choices.choose(forms.ADD) is forms.ADD_BY_UPSERT:
             where = DocumentFilter({"_id": ObjectId()})
             await self._send(collection, _WriteStatement(where, {"$set": document}, upsert=True))
         else:
@@ -140,45 +140,45 @@ class MongoOperations:
         return await _find_current(collection, conditions) is None
 
     async def _fetch(self, collection: _Collection, where: DocumentFilter) -> list[Document]:
-        spelling = self._choices.choose("read")
+        command = self._choices.choose(forms.READ).payload
         options: Document = {"session": self._session}
         if where.hint:
             options["hint"] = where.hint
-        if spelling.startswith("aggregate"):
-            pipeline = [{"$match": where.conditions}, *forms.make_read_stages(spelling)]
+        if command.stages is not None:
+            pipeline = [{"$match": where.conditions}, *command.stages]
             return await (await collection.aggregate(pipeline, **options)).to_list()
-        if spelling == "find-sorted":
-            options |= {"sort": [("writes", -1)], "projection": {"value": 1, "_id": 0}}
-        elif spelling == "find-in-batches":
+        if command.options:
+            options |= command.options
+        elif command.in_batches:
             options["batch_size"] = 50 if collection.name == ELEMENTS else 1
         elif self._in_txn and not where.hint:
             options["limit"] = -1  # As `find_one` does.
         return await collection.find(where.conditions, **options).to_list()
 
     async def _update(self, key: Any, value: Any, where: DocumentFilter, *, upsert: bool) -> bool:
-        spelling = self._choices.choose("change")
-        if spelling == "replacement":
+        make_update = self._choices.choose(forms.CHANGE).payload
+        if make_update is None:
             replacement = self._make_replacement(key, value)
             statement = _WriteStatement(where, replacement=replacement, upsert=upsert)
         else:
-            update = forms.make_update(spelling, value, self._make_fixed_fields(key))
+            update = make_update(value, self._make_fixed_fields(key), False)
             statement = _WriteStatement(where, update, upsert=upsert)
         return await self._send(self._get_collection(key), statement)
 
     async def _send(self, collection: _Collection, statement: _WriteStatement) -> bool:
         """Perform a write, and return whether it matched or upserted a document."""
-        match self._choices.choose("command"):
-            case "find-and-modify":
-                return await self._find_and_modify(collection, statement)
-            case "bulk-write":
-                batch = await collection.bulk_write(
-                    _make_batch(statement),
-                    ordered=self._choices.rng.random() < 0.5,
-                    session=self._session,
-                )
-                return bool(batch.matched_count + batch.upserted_count + batch.deleted_count)
-            case "client-bulk-write":
-                return await self._send_bulk_write(collection, statement)
+        command = self._choices.choose(forms.COMMAND)
+        if command is forms.FIND_AND_MODIFY:
+            return await self._find_and_modify(collection, statement)
+        if command is forms.BULK_WRITE:
+            batch = await collection.bulk_write(
+                _make_batch(statement),
+                ordered=self._choices.rng.random() < 0.5,
+                session=self._session,
+            )
+            return bool(batch.matched_count + batch.upserted_count + batch.deleted_count)
+        if command is forms.CLIENT_BULK_WRITE:
+            return await self._send_bulk_write(collection, statement)
         return await self._send_alone(collection, statement)
 
     async def _send_bulk_write(self, collection: _Collection, statement: _WriteStatement) -> bool:
@@ -226,7 +226,7 @@ class MongoOperations:
         return found is not None or statement.upsert  # An upserted document has no old version.
 
     def _get_collection(self, key: Any) -> _Collection:
-        return self._database[forms.choose_collection(key, self._choices)]
+        return self._database[self._choices.choose_for_key(forms.COLLECTION, key).payload.name]
 
     def _make_fixed_fields(self, key: Any) -> Document:
         return forms.make_fixed_fields(key, self._spellings, self._choices)

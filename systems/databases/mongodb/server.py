@@ -13,11 +13,9 @@ recovery. A single server therefore refuses handshakes until it accepts writes.
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from string import ascii_lowercase
-from typing import Any
+from typing import Any, Self
 
 from msgspec.structs import replace
 
@@ -42,7 +40,6 @@ from weaklink.harness.interfaces.external_system import (
     LaunchSpec,
     ObservationCallback,
 )
-from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.harness.interfaces.system import node_names
@@ -51,13 +48,8 @@ from weaklink.systems.databases.mongodb import admin
 from weaklink.systems.databases.mongodb.admin import CONFIG_SET, DATABASE, run_command
 from weaklink.systems.databases.mongodb.guarantees import declare_mongodb
 from weaklink.systems.databases.mongodb.options import MongoOptions, MongoServiceOptions
-from weaklink.systems.databases.mongodb.spellings import ELEMENTS, list_collections, list_spellings
-from weaklink.systems.databases.mongodb.tasks import (
-    BULK_COLLECTION,
-    MongoTaskAttempt,
-    list_tasks,
-    summarize_bulk_data,
-)
+from weaklink.systems.databases.mongodb.spellings import ELEMENTS, STEPS, list_collections
+from weaklink.systems.databases.mongodb.tasks import BULK_COLLECTION, TASKS, summarize_bulk_data
 from weaklink.systems.databases.server import (
     OBJECTS,
     BuiltInDatabase,
@@ -65,6 +57,7 @@ from weaklink.systems.databases.server import (
     make_settings,
     nest_settings,
 )
+from weaklink.systems.databases.tasks import TaskContext
 
 REPLICA_SET = "weaklink"
 ROUTER = "router1"
@@ -103,6 +96,8 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
     """A MongoDB replica set, or a sharded cluster."""
 
     name = "mongodb"
+    tasks = TASKS
+    steps = STEPS
     server_package = ServerPackage(
         "mongodb", clients=dict.fromkeys(("4.0", "4.2"), "pypi:pymongo=4.13")
     )
@@ -142,7 +137,7 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
         if options.shards > 1:
             self.capabilities = replace(
                 self.capabilities,
-                shard_services=tuple(self._list_shards()),
+                shard_services=tuple(self.list_shards()),
             )
         if isinstance(options, MongoServiceOptions):
             self.roles = frozenset()  # Its role never changes, so it is not polled.
@@ -150,7 +145,6 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
         self._set_of = {node: name for name, names in self._replica_sets.items() for node in names}
 
         super().__init__([ROUTER] if options.shards else members, options)
-        self._task_attempts = Counter[str]()
         self.capabilities = declare_mongodb(self.capabilities, options, len(members))
         timeouts = dict.fromkeys(self.supports, options.timeout + options.retry_for)
         self.client_settings = replace(self.client_settings, operation_timeouts=timeouts)
@@ -245,13 +239,13 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
             if self.serves_workload:
                 await admin.create_collections(cluster.addresses[nodes[0]], collections)
         elif self._is_router(nodes[0]):
-            shards = {name: replica_sets[name] for name in self._list_shards()}
+            shards = {name: replica_sets[name] for name in self.list_shards()}
             await admin.shard_collections(cluster.addresses[ROUTER], shards, collections)
         else:
             settings = {setting.name: setting.value for setting in self._election_settings()}
             await admin.form_replica_sets(replica_sets, settings)
             if not self.options.shards:
-                await admin.create_collections(await self._find_entry(cluster), collections)
+                await admin.create_collections(await self.find_entry(cluster), collections)
 
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether a node is a primary, a secondary or a working router."""
@@ -285,31 +279,11 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
         """Make the primary step down. MongoDB chooses the successor."""
         await admin.step_down(cluster.addresses[cluster.contact])
 
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        shards = self.options.shards
-        return (*list_spellings(is_sharded=shards > 0), *list_tasks(shards))
-
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run a task on a member, or through the primary or the router if it is replicated."""
-        self._task_attempts[task] += 1
-        attempt = MongoTaskAttempt(
-            number=self._task_attempts[task],
-            collections=[collection.name for collection in list_collections(self.spellings)],
-            shards=self._list_shards() if self.options.shards else (),
-            nodes=list(cluster.addresses.values()),
-            find_entry=partial(self._find_entry, cluster),
-            find_members=partial(self._find_members, node, cluster),
-        )
-        await attempt.run(task)
-
-    async def run_statements(
-        self, statements: Sequence[str], node: NodeId, cluster: ClusterContext
-    ) -> None:
+    async def run_statements(self, statements: Sequence[str], task: TaskContext[Self]) -> None:
         """Send commands in Extended JSON to the primary or the router, whatever the target."""
         from bson import json_util
 
-        entry = await self._find_entry(cluster)
+        entry = await self.find_entry(task.cluster)
         for statement in statements:
             command = json_util.loads(statement)
             await run_command(entry, command, command.pop("$db", DATABASE))
@@ -372,18 +346,20 @@ class MongoSystem(BuiltInDatabase[MongoOptions]):
     async def _find_primary(self, replica_set: str, cluster: ClusterContext) -> NodeAddress:
         return await admin.find_primary(self._locate_sets(cluster.addresses)[replica_set])
 
-    async def _find_entry(self, cluster: ClusterContext) -> NodeAddress:
+    async def find_entry(self, cluster: ClusterContext) -> NodeAddress:
+        """Return the node that accepts writes: the router, or else the primary."""
         if self.options.shards:
             return cluster.addresses[ROUTER]
         return await self._find_primary(REPLICA_SET, cluster)
 
-    async def _find_members(self, node: NodeId, cluster: ClusterContext) -> list[NodeAddress]:
+    async def find_members(self, node: NodeId, cluster: ClusterContext) -> list[NodeAddress]:
         """Return `node`, or the primaries of all shards if it holds no data."""
         if self._is_router(node) or self._set_of[node] == CONFIG_SET:
-            return [await self._find_primary(shard, cluster) for shard in self._list_shards()]
+            return [await self._find_primary(shard, cluster) for shard in self.list_shards()]
         return [cluster.addresses[node]]
 
-    def _list_shards(self) -> list[str]:
+    def list_shards(self) -> list[str]:
+        """Return the names of the replica sets that hold data."""
         return [name for name in self._replica_sets if name != CONFIG_SET]
 
     def _is_router(self, node: NodeId) -> bool:

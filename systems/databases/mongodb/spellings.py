@@ -7,128 +7,25 @@ are therefore on fields that never change.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.interfaces.features import Spelling
+from weaklink.systems.databases.declarations import Requirement
 from weaklink.systems.databases.mongodb.admin import CollectionSpec, Document
-from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
+from weaklink.systems.databases.mongodb.options import MongoOptions
+from weaklink.systems.databases.spellings import OperationSpellings, Spelling, SpellingChooser, Step
 
 ELEMENTS = "element"  # The collection of all sets.
 _PADDING = Random(0).randbytes(4096)
-
-_SPELLINGS = {
-    "collection": {
-        "plain-collection": "A register or a list is a document in an ordinary collection.",
-        "zstd-collection": "Its collection is compressed with zstd, and has small pages.",
-        "clustered-collection": "Its collection is clustered by `_id`.",
-        "pre-image-collection": "Its collection records pre-images for change streams.",
-    },
-    "document": {
-        "small-document": "The document has only a few short fields.",
-        "large-document": "It has 4 kB of padding, so updates can be stored as differences.",
-    },
-    "lookup": {
-        "id-equality": "A read finds the document by its `_id`.",
-        "id-range": "It asks for a range of `_id` that has only that document.",
-        "collection-scan": "It scans the collection, in either direction.",
-        "secondary-index": "It uses an index on another field.",
-        "unique-index": "It uses a unique index.",
-        "partial-index": "It uses a partial index.",
-        "hashed-index": "It uses a hashed index.",
-        "multikey-index": "It uses an index on an array.",
-        "wildcard-index": "It uses a wildcard index.",
-    },
-    "txn-lookup": {
-        "usual-lookup": "A read in a transaction finds the document as other reads do.",
-        "value-index": "It uses a compound index on the key and the value, which keeps changing.",
-    },
-    "read": {
-        "find": "A read is a `find`.",
-        "find-sorted": "It is a `find` with a sort and a projection.",
-        "aggregate": "It is an aggregation with `$match`.",
-        "aggregate-group": "The aggregation passes the documents through `$group`.",
-        "aggregate-facet": "The aggregation passes the documents through `$facet`.",
-        "find-in-batches": "It is a `find` with small batches, followed by `getMore`.",
-    },
-    "elements": {
-        "elements-by-key": "A read of a set leaves the choice of an index to the server.",
-        "elements-by-index": "It uses a compound index of the sets and their elements.",
-    },
-    "command": {
-        "single-statement": "A write is an `update` or a `delete` with one statement.",
-        "find-and-modify": "It is a `findAndModify` that returns the old or the new document.",
-        "bulk-write": "It is the last statement of a batch. The others match nothing.",
-        "client-bulk-write": "It is such a batch in the command `bulkWrite`.",
-    },
-    "target": {
-        "write-by-id": "A write finds the document by its `_id`.",
-        "write-by-index": "It finds the document through a secondary index.",
-    },
-    "change": {
-        "update-operators": "An update uses `$set` or `$push`.",
-        "update-pipeline": "It uses an aggregation pipeline.",
-        "replacement": "It replaces the document. To append, the transaction first reads the list.",
-    },
-    "cas": {
-        "cas-by-filter": "A compare-and-set filters by the value, and upserts if it expects none.",
-        "cas-by-expression": "It filters with `$expr`, and inserts if it expects no value.",
-    },
-    "add": {
-        "add-by-insert": "An element of a set is inserted.",
-        "add-by-upsert": "It is upserted.",
-    },
-}
-_SINCE = {
-    "clustered-collection": "5.3",
-    "pre-image-collection": "6.0",
-    "client-bulk-write": "8.0",
-    "write-by-index": "4.4",  # In 4.2, only `update` takes a hint.
-}
 _SMALL_ZSTD_PAGES = "block_compressor=zstd,leaf_page_max=8KB,memory_page_max=64KB"
-_COLLECTIONS = {
-    "plain-collection": CollectionSpec("kv"),
-    "zstd-collection": CollectionSpec(
-        "kv_zstd", {"storageEngine": {"wiredTiger": {"configString": _SMALL_ZSTD_PAGES}}}
-    ),
-    "clustered-collection": CollectionSpec(
-        "kv_clustered", {"clusteredIndex": {"key": {"_id": 1}, "unique": True}}
-    ),
-    "pre-image-collection": CollectionSpec(
-        "kv_pre_images", {"changeStreamPreAndPostImages": {"enabled": True}}
-    ),
-}
-
-
-class _KeyIndex(Struct, frozen=True):
-    """An index by which a spelling finds a document. It has the name of that spelling.
-
-    Attributes:
-        field: The field of its own in which each document repeats its key.
-        definition: Its options for `createIndexes`.
-    """
-
-    field: str
-    definition: Document
-
-
-_INDEXES = {
-    "secondary-index": _KeyIndex("secondary", {"key": {"secondary": -1}}),
-    "unique-index": _KeyIndex("unique", {"key": {"unique": 1}, "unique": True}),
-    "partial-index": _KeyIndex(
-        "partial", {"key": {"partial": 1}, "partialFilterExpression": {"partial": {"$gte": ""}}}
-    ),
-    "hashed-index": _KeyIndex("hashed", {"key": {"hashed": "hashed"}}),
-    "multikey-index": _KeyIndex("aliases", {"key": {"aliases": 1}}),
-    "wildcard-index": _KeyIndex("wildcard", {"key": {"wildcard.$**": 1}}),
-    "value-index": _KeyIndex("compound", {"key": {"compound": 1, "value": 1}}),
-    "write-by-index": _KeyIndex("target", {"key": {"target": 1}}),
-}
-_ELEMENT_INDEX = {"name": "elements-by-index", "key": {"key": 1, "value": 1}}
+_UNPACK_DOCUMENTS = ({"$unwind": "$documents"}, {"$replaceRoot": {"newRoot": "$documents"}})
+_NO_SHARDS = Requirement[MongoOptions](
+    "needs a cluster without shards", lambda deployment: not deployment.options.shards
+)
 
 
 class DocumentFilter(Struct, frozen=True):
@@ -138,110 +35,317 @@ class DocumentFilter(Struct, frozen=True):
     hint: Any = None
 
 
-def list_spellings(*, is_sharded: bool) -> list[Spelling]:
-    """Return all spellings, with the default of each step first."""
-    spellings = []
-    for step, descriptions in _SPELLINGS.items():
-        for name, description in descriptions.items():
-            spelling = Spelling(name, description, since=_SINCE.get(name, ""), step=step)
-            if is_sharded and name == "unique-index":
-                spelling = replace(spelling, conflict="needs a cluster without shards")
-            spellings.append(spelling)
-    return spellings
+class _KeyIndex(Struct, frozen=True):
+    """An index by which a spelling finds a document. It has the name of that spelling.
+
+    Attributes:
+        field: The field of its own in which each document repeats its key.
+        definition: Its options for `createIndexes`.
+        is_array: Whether the field is an array that includes the key.
+    """
+
+    field: str
+    definition: Document
+    is_array: bool = False
+
+
+class ReadCommand(Struct, frozen=True, kw_only=True):
+    """The command that fetches the documents of a filter.
+
+    Attributes:
+        stages: For an aggregation, the stages after `$match`. They return their input, including
+            any duplicates. None selects `find`.
+        options: The arguments of PyMongo's `find`.
+        in_batches: Whether `find` returns small batches.
+    """
+
+    stages: Sequence[Document] | None = None
+    options: Document = {}
+    in_batches: bool = False
 
 
 def list_collections(spellings: SpellingChooser) -> list[CollectionSpec]:
     """Return the workloads' collections, with the indexes that the enabled spellings need."""
-    indexes = [
-        {"name": name, **index.definition}
-        for name, index in _INDEXES.items()
-        if spellings.is_enabled(name)
-    ]
+    indexes = [{"name": name, **index.definition} for name, index in _list_key_indexes(spellings)]
     collections = [
-        replace(_COLLECTIONS[name], indexes=indexes) for name in spellings.choices["collection"]
+        replace(spelling.payload, indexes=indexes)
+        for spelling in spellings.list_enabled(COLLECTION)
     ]
-    element_indexes = [_ELEMENT_INDEX] if spellings.is_enabled("elements-by-index") else []
+    element_indexes = [
+        {"name": spelling.name, "key": spelling.payload}
+        for spelling in spellings.list_enabled(SET_LOOKUP)
+        if spelling.payload
+    ]
     return [*collections, CollectionSpec(ELEMENTS, indexes=element_indexes)]
-
-
-def choose_collection(key: Any, choices: OperationSpellings) -> str:
-    """Return the name of the collection that has a register or a list."""
-    return _COLLECTIONS[choices.choose_for_key("collection", key)].name
 
 
 def make_fixed_fields(
     key: Any, spellings: SpellingChooser, choices: OperationSpellings
 ) -> Document:
     """Return the fields besides `_id` that the document of `key` has as long as it exists."""
-    fields: Document = {}
-    for name, index in _INDEXES.items():
-        if spellings.is_enabled(name):
-            fields[index.field] = [str(key), "any"] if name == "multikey-index" else str(key)
-    if choices.choose_for_key("document", key) == "large-document":
-        fields["padding"] = _PADDING
-    return fields
+    fields: Document = {
+        index.field: [str(key), "any"] if index.is_array else str(key)
+        for _, index in _list_key_indexes(spellings)
+    }
+    return fields | choices.choose_for_key(DOCUMENT, key).payload
 
 
 def make_read_filter(key: Any, choices: OperationSpellings, *, in_txn: bool) -> DocumentFilter:
     """Return a filter for a read of a register or a list."""
-    if in_txn and choices.choose("txn-lookup") == "value-index":
-        spelling = "value-index"
-    else:
-        spelling = choices.choose("lookup")
-    match spelling:
-        case "id-equality":
-            return DocumentFilter({"_id": str(key)})
-        case "id-range":
-            return DocumentFilter({"_id": {"$gte": str(key), "$lt": f"{key} "}})
-        case "collection-scan":
-            return DocumentFilter({"_id": str(key)}, {"$natural": choices.rng.choice((1, -1))})
-    return DocumentFilter({_INDEXES[spelling].field: str(key)}, spelling)
+    if in_txn:
+        txn_lookup = choices.choose(TXN_LOOKUP)
+        if txn_lookup.payload:
+            return DocumentFilter({txn_lookup.payload.field: str(key)}, txn_lookup.name)
+    lookup = choices.choose(LOOKUP)
+    if isinstance(lookup.payload, _KeyIndex):
+        return DocumentFilter({lookup.payload.field: str(key)}, lookup.name)
+    return lookup.payload(str(key), choices.rng)
 
 
 def make_write_filter(key: Any, choices: OperationSpellings) -> DocumentFilter:
     """Return a filter for a write. It includes `_id`, which upserts and routers need."""
-    spelling = choices.choose("target")
-    if spelling == "write-by-index":
-        return DocumentFilter({"_id": str(key), _INDEXES[spelling].field: str(key)}, spelling)
+    target = choices.choose(TARGET)
+    if target.payload:
+        return DocumentFilter({"_id": str(key), target.payload.field: str(key)}, target.name)
     return DocumentFilter({"_id": str(key)})
 
 
 def make_set_filter(key: Any, choices: OperationSpellings) -> DocumentFilter:
     """Return a filter for the elements of a set."""
-    spelling = choices.choose("elements")
-    return DocumentFilter({"key": str(key)}, spelling if spelling == "elements-by-index" else None)
+    lookup = choices.choose(SET_LOOKUP)
+    return DocumentFilter({"key": str(key)}, lookup.name if lookup.payload else None)
 
 
-def make_read_stages(spelling: str) -> Sequence[Document]:
-    """Return the stages after `$match`. They return their input, including any duplicates."""
-    unpack = ({"$unwind": "$documents"}, {"$replaceRoot": {"newRoot": "$documents"}})
-    match spelling:
-        case "aggregate-group":
-            return {"$group": {"_id": None, "documents": {"$push": "$$ROOT"}}}, *unpack
-        case "aggregate-facet":
-            return {"$facet": {"documents": [{"$project": {"value": 1}}]}}, *unpack
-    return ()
+def _list_key_indexes(spellings: SpellingChooser) -> Iterator[tuple[str, _KeyIndex]]:
+    steps: Sequence[Step[Any]] = (LOOKUP, TXN_LOOKUP, TARGET)
+    for step in steps:
+        for spelling in spellings.list_enabled(step):
+            if isinstance(spelling.payload, _KeyIndex):
+                yield spelling.name, spelling.payload
 
 
-def make_update(
-    spelling: str, value: Any, fixed_fields: Document, *, appends: bool = False
-) -> Document | list[Document]:
-    """Return the operators or the pipeline that write or append `value`.
+# Both kinds of update count the writes. An update that changes nothing is not replicated, so a
+# deposed primary could acknowledge it.
 
-    Both count the writes. An update that changes nothing is not replicated, so a deposed primary
-    could acknowledge it.
-    """
-    if spelling == "update-pipeline":
-        fields: Document = {name: {"$literal": data} for name, data in fixed_fields.items()}
-        if appends:
-            fields["value"] = {
-                "$concatArrays": [{"$ifNull": ["$value", []]}, {"$literal": [value]}]
-            }
-        else:
-            fields["value"] = {"$literal": value}
-        fields["writes"] = {"$add": [{"$ifNull": ["$writes", 0]}, 1]}
-        return [{"$set": fields}]
+
+def _make_operators(value: Any, fixed_fields: Document, appends: bool) -> Document:
     update = {"$push" if appends else "$set": {"value": value}, "$inc": {"writes": 1}}
     if fixed_fields:
         update["$setOnInsert"] = fixed_fields
     return update
+
+
+def _make_pipeline(value: Any, fixed_fields: Document, appends: bool) -> list[Document]:
+    fields: Document = {name: {"$literal": data} for name, data in fixed_fields.items()}
+    if appends:
+        fields["value"] = {"$concatArrays": [{"$ifNull": ["$value", []]}, {"$literal": [value]}]}
+    else:
+        fields["value"] = {"$literal": value}
+    fields["writes"] = {"$add": [{"$ifNull": ["$writes", 0]}, 1]}
+    return [{"$set": fields}]
+
+
+COLLECTION = Step(
+    "collection",
+    Spelling(
+        "plain-collection",
+        "A register or a list is a document in an ordinary collection.",
+        CollectionSpec("kv"),
+    ),
+    Spelling(
+        "zstd-collection",
+        "Its collection is compressed with zstd, and has small pages.",
+        CollectionSpec(
+            "kv_zstd", {"storageEngine": {"wiredTiger": {"configString": _SMALL_ZSTD_PAGES}}}
+        ),
+    ),
+    Spelling(
+        "clustered-collection",
+        "Its collection is clustered by `_id`.",
+        CollectionSpec("kv_clustered", {"clusteredIndex": {"key": {"_id": 1}, "unique": True}}),
+        since="5.3",
+    ),
+    Spelling(
+        "pre-image-collection",
+        "Its collection records pre-images for change streams.",
+        CollectionSpec("kv_pre_images", {"changeStreamPreAndPostImages": {"enabled": True}}),
+        since="6.0",
+    ),
+)
+# Further fields of a document.
+DOCUMENT = Step[Document](
+    "document",
+    Spelling("small-document", "The document has only a few short fields.", {}),
+    Spelling(
+        "large-document",
+        "It has 4 kB of padding, so updates can be stored as differences.",
+        {"padding": _PADDING},
+    ),
+)
+# An index, or a function that returns the filter for a key.
+LOOKUP = Step[_KeyIndex | Callable[[str, Random], DocumentFilter]](
+    "lookup",
+    Spelling(
+        "id-equality",
+        "A read finds the document by its `_id`.",
+        lambda key, rng: DocumentFilter({"_id": key}),
+    ),
+    Spelling(
+        "id-range",
+        "It asks for a range of `_id` that has only that document.",
+        lambda key, rng: DocumentFilter({"_id": {"$gte": key, "$lt": f"{key} "}}),
+    ),
+    Spelling(
+        "collection-scan",
+        "It scans the collection, in either direction.",
+        lambda key, rng: DocumentFilter({"_id": key}, {"$natural": rng.choice((1, -1))}),
+    ),
+    Spelling(
+        "secondary-index",
+        "It uses an index on another field.",
+        _KeyIndex("secondary", {"key": {"secondary": -1}}),
+    ),
+    Spelling(
+        "unique-index",
+        "It uses a unique index.",
+        _KeyIndex("unique", {"key": {"unique": 1}, "unique": True}),
+        needs=(_NO_SHARDS,),
+    ),
+    Spelling(
+        "partial-index",
+        "It uses a partial index.",
+        _KeyIndex(
+            "partial", {"key": {"partial": 1}, "partialFilterExpression": {"partial": {"$gte": ""}}}
+        ),
+    ),
+    Spelling(
+        "hashed-index",
+        "It uses a hashed index.",
+        _KeyIndex("hashed", {"key": {"hashed": "hashed"}}),
+    ),
+    Spelling(
+        "multikey-index",
+        "It uses an index on an array.",
+        _KeyIndex("aliases", {"key": {"aliases": 1}}, is_array=True),
+    ),
+    Spelling(
+        "wildcard-index",
+        "It uses a wildcard index.",
+        _KeyIndex("wildcard", {"key": {"wildcard.$**": 1}}),
+    ),
+)
+TXN_LOOKUP = Step[_KeyIndex | None](
+    "txn-lookup",
+    Spelling("usual-lookup", "A read in a transaction finds the document as other reads do.", None),
+    Spelling(
+        "value-index",
+        "It uses a compound index on the key and the value, which keeps changing.",
+        _KeyIndex("compound", {"key": {"compound": 1, "value": 1}}),
+    ),
+)
+READ = Step(
+    "read",
+    Spelling("find", "A read is a `find`.", ReadCommand()),
+    Spelling(
+        "find-sorted",
+        "It is a `find` with a sort and a projection.",
+        ReadCommand(options={"sort": [("writes", -1)], "projection": {"value": 1, "_id": 0}}),
+    ),
+    Spelling("aggregate", "It is an aggregation with `$match`.", ReadCommand(stages=())),
+    Spelling(
+        "aggregate-group",
+        "The aggregation passes the documents through `$group`.",
+        ReadCommand(
+            stages=({"$group": {"_id": None, "documents": {"$push": "$$ROOT"}}}, *_UNPACK_DOCUMENTS)
+        ),
+    ),
+    Spelling(
+        "aggregate-facet",
+        "The aggregation passes the documents through `$facet`.",
+        ReadCommand(
+            stages=({"$facet": {"documents": [{"$project": {"value": 1}}]}}, *_UNPACK_DOCUMENTS)
+        ),
+    ),
+    Spelling(
+        "find-in-batches",
+        "It is a `find` with small batches, followed by `getMore`.",
+        ReadCommand(in_batches=True),
+    ),
+)
+# The key of an index of the sets' collection, which has the name of its spelling.
+SET_LOOKUP = Step[Document | None](
+    "elements",
+    Spelling(
+        "elements-by-key", "A read of a set leaves the choice of an index to the server.", None
+    ),
+    Spelling(
+        "elements-by-index",
+        "It uses a compound index of the sets and their elements.",
+        {"key": 1, "value": 1},
+    ),
+)
+FIND_AND_MODIFY = Spelling(
+    "find-and-modify", "It is a `findAndModify` that returns the old or the new document.", None
+)
+BULK_WRITE = Spelling(
+    "bulk-write", "It is the last statement of a batch. The others match nothing.", None
+)
+CLIENT_BULK_WRITE = Spelling(
+    "client-bulk-write", "It is such a batch in the command `bulkWrite`.", None, since="8.0"
+)
+COMMAND = Step(
+    "command",
+    Spelling("single-statement", "A write is an `update` or a `delete` with one statement.", None),
+    FIND_AND_MODIFY,
+    BULK_WRITE,
+    CLIENT_BULK_WRITE,
+)
+TARGET = Step[_KeyIndex | None](
+    "target",
+    Spelling("write-by-id", "A write finds the document by its `_id`.", None),
+    Spelling(
+        "write-by-index",
+        "It finds the document through a secondary index.",
+        _KeyIndex("target", {"key": {"target": 1}}),
+        since="4.4",  # In 4.2, only `update` takes a hint.
+    ),
+)
+# Returns the update for a value, the document's fixed fields, and whether to append. Without one,
+# the client replaces the document.
+CHANGE = Step[Callable[[Any, Document, bool], Document | list[Document]] | None](
+    "change",
+    Spelling("update-operators", "An update uses `$set` or `$push`.", _make_operators),
+    Spelling("update-pipeline", "It uses an aggregation pipeline.", _make_pipeline),
+    Spelling(
+        "replacement",
+        "It replaces the document. To append, the transaction first reads the list.",
+        None,
+    ),
+)
+CAS_BY_FILTER = Spelling(
+    "cas-by-filter", "A compare-and-set filters by the value, and upserts if it expects none.", None
+)
+CAS = Step(
+    "cas",
+    CAS_BY_FILTER,
+    Spelling(
+        "cas-by-expression", "It filters with `$expr`, and inserts if it expects no value.", None
+    ),
+)
+ADD_BY_UPSERT = Spelling("add-by-upsert", "It is upserted.", None)
+ADD = Step(
+    "add", Spelling("add-by-insert", "An element of a set is inserted.", None), ADD_BY_UPSERT
+)
+STEPS = (
+    COLLECTION,
+    DOCUMENT,
+    LOOKUP,
+    TXN_LOOKUP,
+    READ,
+    SET_LOOKUP,
+    COMMAND,
+    TARGET,
+    CHANGE,
+    CAS,
+    ADD,
+)

@@ -35,6 +35,7 @@ from weaklink.harness.history.op import INFO, OK, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
 from weaklink.harness.interfaces.external_system import format_client_error
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.databases.nats import spellings as forms
 from weaklink.systems.databases.nats.api import (
     STREAM_NAME,
     WRONG_LAST_SEQUENCE,
@@ -47,28 +48,18 @@ from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.replica import ConsumerPool, ReplicaReader
 from weaklink.systems.databases.nats.requests import (
     FILLER_SUBJECT,
-    Headers,
     StoredMessage,
     StreamRequests,
     get_status,
     pull_message,
 )
-from weaklink.systems.databases.nats.spellings import (
-    DELIVERY_ANSWERS,
-    PULL_REQUESTS,
-    configure_queue_consumer,
-)
+from weaklink.systems.databases.nats.spellings import EXPECTED_SEQUENCE, Headers
 from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
 READ_OPERATIONS = frozenset({"read", "elements"})
 RETRIED_OPERATIONS = frozenset({"add", "enqueue"})
 MAX_CONDITIONAL_ATTEMPTS = 10
-EXPECTED_SEQUENCE = "Nats-Expected-Last-Subject-Sequence"
 NOTHING_TO_DELIVER = ("404", "408")  # The statuses of a pull request.
-DELETION_MARKERS: dict[str, Headers] = {
-    "delete-marker": {"KV-Operation": "DEL"},
-    "purge-marker": {"KV-Operation": "PURGE", "Nats-Rollup": "sub"},
-}
 
 
 class NatsClient:
@@ -150,8 +141,7 @@ class NatsClient:
         headers = {}
         if self._options.retries:
             headers["Nats-Msg-Id"] = subject
-        if stream.spellings.choose("add") == "create":
-            headers[EXPECTED_SEQUENCE] = "0"
+        headers.update(stream.spellings.choose(forms.ADD).payload)
         await stream.publish(subject, make_payload(subject, self._options.message_size), headers)
 
     # Sets.
@@ -162,18 +152,13 @@ class NatsClient:
 
     async def _remove(self, op: Op, stream: StreamRequests) -> Op:
         subject = _to_value_subject("set", op)
-        spelling = stream.spellings.choose("remove")
-        sequence = 0
-        if spelling != "purge-subject":
+        api, body = "STREAM.PURGE", {"filter": subject}
+        if make_request := stream.spellings.choose(forms.REMOVE).payload:
             with _without_effect():
                 sequence = (await stream.get_last(subject)).sequence
-        if not sequence:  # A server that did not find the message may be behind.
-            reply = await stream.call("STREAM.PURGE", {"filter": subject})
-        elif spelling == "purge-to-sequence":
-            reply = await stream.call("STREAM.PURGE", {"filter": subject, "seq": sequence + 1})
-        else:
-            body = {"seq": sequence, "no_erase": spelling == "delete-message"}
-            reply = await stream.call("STREAM.MSG.DELETE", body)
+            if sequence:  # A server that did not find the message may be behind.
+                api, body = make_request(subject, sequence)
+        reply = await stream.call(api, body)
         if not reply.get("success"):
             raise NatsApiError(f"expected a success, got {reply}")
         return ok(op, op.value)
@@ -181,7 +166,7 @@ class NatsClient:
     async def _list_elements(self, op: Op, stream: StreamRequests) -> Op:
         prefix = f"set.{op.key}."
         if op.node:
-            scan = stream.spellings.choose("scan")
+            scan = stream.spellings.choose(forms.SCAN)
             subjects = await self._replica.read_subjects(self._connection, scan)
             return ok(op, _decode_elements(subjects, prefix))
         listed, leader = await stream.list_subjects(f"{prefix}>", self._node.name)
@@ -202,7 +187,7 @@ class NatsClient:
         return ok(op, op.value)
 
     async def _delete(self, op: Op, stream: StreamRequests) -> Op:
-        marker = DELETION_MARKERS[stream.spellings.choose("delete")]
+        marker = stream.spellings.choose(forms.DELETE).payload
         await stream.publish(_to_register_subject(op), b"", marker)
         return ok(op, op.value)
 
@@ -236,7 +221,7 @@ class NatsClient:
 
     async def _receive(self, op: Op, stream: StreamRequests) -> Op:
         consumer = await self._ensure_consumer(op, stream)
-        body = {"batch": 1, **PULL_REQUESTS[stream.spellings.choose("receive")]}
+        body = {"batch": 1, **stream.spellings.choose(forms.RECEIVE).payload}
         if "priority_groups" in consumer:
             body["group"] = consumer["priority_groups"][0]
         name = consumer["durable_name"]
@@ -254,7 +239,8 @@ class NatsClient:
         subject = self._ack_subjects.get(_to_value_subject("queue", op))
         if subject is None:
             raise DefiniteFailureError("this client did not receive the value")
-        for answer in DELIVERY_ANSWERS[stream.spellings.choose(op.f)]:
+        step = forms.ACK if op.f == "ack" else forms.REJECT
+        for answer in stream.spellings.choose(step).payload:
             reply = await self._connection.request(subject, answer, timeout=self._timeout_s)
             if reply.data or reply.headers:
                 raise NatsApiError(f"expected a confirmation, got {reply.headers} {reply.data!r}")
@@ -265,8 +251,15 @@ class NatsClient:
 
         It is never created again, because that would hide its loss.
         """
-        config = configure_queue_consumer(op.key, stream.spellings.choose_for_key("queue", op.key))
-        name = config["durable_name"]
+        name = f"queue-{op.key}"
+        make_fields = stream.spellings.choose_for_key(forms.QUEUE, op.key).payload
+        config = {
+            "durable_name": name,
+            "ack_policy": "explicit",
+            "ack_wait": forms.ACK_WAIT,
+            "max_ack_pending": -1,
+            **make_fields(f"queue.{op.key}"),
+        }
         if name not in self._queue_consumers:
             subject = f"$JS.API.CONSUMER.CREATE.{STREAM_NAME}.{name}"
             body = {"stream_name": STREAM_NAME, "config": config}
@@ -290,11 +283,11 @@ def _without_effect() -> Iterator[None]:
 async def _confirm(stream: StreamRequests, subject: str, message: StoredMessage) -> bool:
     """Return whether a write shows that `message` is the last of `subject`. No value changes."""
     headers = {EXPECTED_SEQUENCE: str(message.sequence)}
-    if stream.spellings.choose("confirm") == "expected-other-subject":
+    if stream.spellings.choose(forms.CONFIRM) is forms.CONFIRM_ON_OTHER_SUBJECT:
         headers[f"{EXPECTED_SEQUENCE}-Subject"] = subject
         return await _publish_if(stream, FILLER_SUBJECT, b"", headers)
     if not message.data:
-        headers.update(DELETION_MARKERS["delete-marker"])
+        headers.update(forms.DELETION_MARKER)
     return await _publish_if(stream, subject, message.data, headers)
 
 

@@ -19,7 +19,7 @@ from weaklink.systems.databases.guarantees import (
     exclude_quorum_losses,
 )
 from weaklink.systems.databases.nats.options import NatsOptions
-from weaklink.systems.databases.nats.spellings import StreamType
+from weaklink.systems.databases.nats.stream import StreamType
 
 _DURABILITY = "https://docs.nats.io/nats-concepts/jetstream"
 _DEDUPLICATION = "https://docs.nats.io/using-nats/developer/develop_jetstream/model_deep_dive"

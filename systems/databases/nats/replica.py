@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import closing, suppress
 from typing import Any
 from uuid import uuid4
@@ -12,7 +13,7 @@ from msgspec import json
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.nats.api import STREAM_NAME, fetch_local_streams, to_node
-from weaklink.systems.databases.nats.spellings import SCAN_CONSUMERS
+from weaklink.systems.databases.spellings import Spelling
 
 MAX_CONSUMER_ATTEMPTS = 50
 # A consumer that is placed on a broken replica never answers, so the first attempt is brief.
@@ -50,7 +51,7 @@ class ReplicaReader:
         self._consumers = consumers
         self._timeout_s = timeout_s
 
-    async def read_subjects(self, connection: Any, scan: str) -> list[str]:
+    async def read_subjects(self, connection: Any, scan: Spelling[Mapping[str, Any]]) -> list[str]:
         """Return the subject of each message that a consumer with the spelling `scan` delivers."""
         async with asyncio.timeout(READ_START_TIMEOUT_FACTOR * self._timeout_s):
             if STREAM_NAME not in await fetch_local_streams(self._node):
@@ -58,7 +59,9 @@ class ReplicaReader:
             consumer = await self._obtain_local_consumer(connection, scan)
         return await pull_subjects(self._node, consumer, self._timeout_s)
 
-    async def _obtain_local_consumer(self, connection: Any, scan: str) -> str:
+    async def _obtain_local_consumer(
+        self, connection: Any, scan: Spelling[Mapping[str, Any]]
+    ) -> str:
         """Return the name of an unused consumer on this server, or raise OSError.
 
         An unreplicated consumer reads the files of the replica on which NATS places it, and that
@@ -73,10 +76,10 @@ class ReplicaReader:
             "num_replicas": 1,
             "mem_storage": True,
             "inactive_threshold": 2 * self._timeout_s,
-            **SCAN_CONSUMERS[scan],
+            **scan.payload,
         }
         for _ in range(MAX_CONSUMER_ATTEMPTS):
-            if name := self._consumers.take(scan, self._node.name, clock()):
+            if name := self._consumers.take(scan.name, self._node.name, clock()):
                 return name
             stream = connection.jetstream(timeout=timeout_s)
             try:
@@ -85,7 +88,7 @@ class ReplicaReader:
                 timeout_s = min(2 * timeout_s, self._timeout_s)
                 continue
             holder = find_responder(consumer.cluster, self._node.name)
-            self._consumers.add(scan, holder, consumer.name, clock() + self._timeout_s)
+            self._consumers.add(scan.name, holder, consumer.name, clock() + self._timeout_s)
         raise OSError(f"no consumer was placed on {self._node.name}")
 
 

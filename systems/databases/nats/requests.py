@@ -11,6 +11,7 @@ from uuid import uuid4
 from msgspec import json
 
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.databases.nats import spellings as forms
 from weaklink.systems.databases.nats.api import (
     NO_MESSAGE_FOUND,
     STREAM_NAME,
@@ -20,17 +21,10 @@ from weaklink.systems.databases.nats.api import (
     request,
     to_node,
 )
+from weaklink.systems.databases.nats.spellings import Headers
 from weaklink.systems.databases.spellings import OperationSpellings
 
-Headers = Mapping[str, str]
-
 FILLER_SUBJECT = "bulk.small.filler"  # For the messages that only accompany an operation.
-PUBLISH_HEADERS: dict[str, Headers] = {
-    "publish": {},
-    "expected-stream": {"Nats-Expected-Stream": STREAM_NAME},
-    "rollup": {"Nats-Rollup": "sub"},
-    "message-ttl": {"Nats-TTL": "87600h"},
-}
 
 
 class StoredMessage(NamedTuple):
@@ -63,17 +57,18 @@ class StreamRequests:
 
     async def publish(self, subject: str, data: bytes, headers: Headers) -> None:
         """Publish a message, and wait until the stream has acknowledged it."""
-        match spelling := self.spellings.choose("publish"):
-            case "atomic-batch":
-                await self._commit_batch((FILLER_SUBJECT, b"", {}), (subject, data, headers), "1")
-            case "atomic-batch-eob":
-                await self._commit_batch((subject, data, headers), (FILLER_SUBJECT, b"", {}), "eob")
-            case "fast-batch":
-                await self._publish_fast_batch(subject, data, headers)
-            case "message-id":
-                await self._publish(subject, data, {"Nats-Msg-Id": uuid4().hex, **headers})
-            case _:
-                await self._publish(subject, data, {**PUBLISH_HEADERS[spelling], **headers})
+        spelling = self.spellings.choose(forms.PUBLISH)
+        headers = {**spelling.payload, **headers}
+        if spelling is forms.ATOMIC_BATCH:
+            await self._commit_batch((FILLER_SUBJECT, b"", {}), (subject, data, headers), "1")
+        elif spelling is forms.ATOMIC_BATCH_WITH_MARKER:
+            await self._commit_batch((subject, data, headers), (FILLER_SUBJECT, b"", {}), "eob")
+        elif spelling is forms.FAST_BATCH:
+            await self._publish_fast_batch(subject, data, headers)
+        elif spelling is forms.MESSAGE_ID:
+            await self._publish(subject, data, {"Nats-Msg-Id": uuid4().hex, **headers})
+        else:
+            await self._publish(subject, data, headers)
 
     async def _publish(self, subject: str, data: bytes, headers: Headers) -> None:
         reply = await self.connection.request(
@@ -140,13 +135,9 @@ class StreamRequests:
 
     async def get_last(self, subject: str) -> StoredMessage:
         """Return the last message of a subject, according to a server that may be behind."""
-        match self.spellings.choose("get"):
-            case "direct-get":
-                return await self._get_directly("", json.encode({"last_by_subj": subject}))
-            case "direct-get-subject":
-                return await self._get_directly(f".{subject}", b"")
-            case "multi-get":
-                return await self._get_directly("", json.encode({"multi_last": [subject]}))
+        if make_direct_get := self.spellings.choose(forms.GET).payload:
+            suffix, body = make_direct_get(subject)
+            return await self._get_directly(suffix, json.encode(body) if body else b"")
         with ignore_error(NO_MESSAGE_FOUND):
             message = (await self.call("STREAM.MSG.GET", {"last_by_subj": subject}))["message"]
             return StoredMessage(message["seq"], b64decode(message.get("data", "")))

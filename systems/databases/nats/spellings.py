@@ -1,149 +1,264 @@
-"""The equivalent requests for the operations on NATS JetStream. client.py sends them."""
+"""The equivalent requests for the operations on NATS JetStream."""
 
 from __future__ import annotations
 
-from enum import Enum, auto
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.interfaces.features import Spelling
+from weaklink.systems.databases.declarations import Requirement
+from weaklink.systems.databases.nats.api import STREAM_NAME
 from weaklink.systems.databases.nats.options import NatsOptions
+from weaklink.systems.databases.spellings import Spelling, SpellingChooser, Step
 
-
-class StreamType(Enum):
-    """How the stream is configured for a workload.
-
-    Attributes:
-        LOG: It keeps every message, which works for all operations.
-        BUCKET: It keeps the last message of each key, as a bucket of the key-value store does.
-        QUEUE: It removes a message when that is acknowledged.
-    """
-
-    LOG = auto()
-    BUCKET = auto()
-    QUEUE = auto()
-
+PayloadT = TypeVar("PayloadT")
+Headers = Mapping[str, str]
 
 ACK_WAIT = 2 * SECOND  # After this time, an unacknowledged message is delivered again.
-# The field of the stream's configuration that a spelling needs.
-STREAM_REQUIREMENTS = {
-    "message-ttl": "allow_msg_ttl",
-    "atomic-batch": "allow_atomic",
-    "atomic-batch-eob": "allow_atomic",
-    "fast-batch": "allow_batched",
-    "rollup": "allow_rollup_hdrs",
-    "purge-marker": "allow_rollup_hdrs",
-    "direct-get": "allow_direct",
-    "direct-get-subject": "allow_direct",
-    "multi-get": "allow_direct",
-}
-# The arguments of nats-py's `add_consumer` for each spelling of the step "scan".
-SCAN_CONSUMERS: dict[str, dict[str, Any]] = {
-    "scan-all": {},
-    "scan-filter": {"filter_subject": "set.>"},
-    "scan-filters": {"filter_subjects": ["set.*.*", "kv.*"]},
-    "scan-from-sequence": {"deliver_policy": "by_start_sequence", "opt_start_seq": 1},
-    "scan-last-per-subject": {"deliver_policy": "last_per_subject", "filter_subject": "set.>"},
-    "scan-file-consumer": {"mem_storage": False},
-}
-PULL_REQUESTS: dict[str, dict[str, Any]] = {
-    "pull-no-wait": {"no_wait": True},
-    "pull-expires": {"expires": 50 * MS},
-    "pull-max-bytes": {"no_wait": True, "max_bytes": 2**21},
-}
-# What a client sends to the reply subject of a delivery, in the steps "ack" and "reject".
-DELIVERY_ANSWERS: dict[str, tuple[bytes, ...]] = {
-    "ack": (b"+ACK",),
-    "ack-after-progress": (b"+WPI", b"+ACK"),
-    "term": (b"+TERM",),
-    "nak": (b"-NAK",),
-    "nak-with-delay": (b'-NAK {"delay": %d}' % (20 * MS),),
-}
+EXPECTED_SEQUENCE = "Nats-Expected-Last-Subject-Sequence"
+DELETION_MARKER = {"KV-Operation": "DEL"}
+_NO_RETRIES = Requirement[NatsOptions](
+    "cannot be repeated under the same `Nats-Msg-Id`",
+    lambda deployment: not deployment.options.retries,
+)
 
 
-def configure_queue_consumer(key: Any, spelling: str) -> dict[str, Any]:
-    """Return the configuration of the durable consumer of a queue."""
-    config = {
-        "durable_name": f"queue-{key}",
-        "ack_policy": "explicit",
-        "ack_wait": ACK_WAIT,
-        "max_ack_pending": -1,
-    }
-    if spelling == "consumer-filters":
-        return {**config, "filter_subjects": [f"queue.{key}.*", f"queue.{key}.unused.>"]}
-    config["filter_subject"] = f"queue.{key}.*"
-    if spelling == "consumer-backoff":
-        config.update(backoff=[ACK_WAIT // 4, ACK_WAIT], max_deliver=10**6)
-    elif spelling == "consumer-priority-group":
-        config.update(priority_groups=["all"], priority_policy="overflow")
-    return config
+class FlaggedSpelling(Spelling[PayloadT], frozen=True, kw_only=True):
+    """A spelling that the stream must allow.
+
+    Attributes:
+        flag: The field of the stream's configuration that does so.
+    """
+
+    flag: str
 
 
-def list_spellings(options: NatsOptions) -> tuple[Spelling, ...]:
-    """Return the spellings of all steps, with the default of each step first."""
-    batch_conflict = "cannot be repeated under the same `Nats-Msg-Id`" if options.retries else ""
-    return (
-        Spelling("publish", "Publishes a message, and waits for the reply.", step="publish"),
-        Spelling("message-id", "Adds a unique `Nats-Msg-Id`.", step="publish"),
-        Spelling("expected-stream", "Adds `Nats-Expected-Stream`.", step="publish"),
-        Spelling("rollup", "Adds `Nats-Rollup: sub`, which drops older versions.", step="publish"),
-        Spelling("message-ttl", "Adds a `Nats-TTL` of ten years.", "2.11", step="publish"),
-        Spelling(
-            "atomic-batch",
-            "Commits an atomic batch, which begins with an unchecked message.",
-            since="2.12",
-            conflict=batch_conflict,
-            step="publish",
-        ),
-        Spelling(
-            "atomic-batch-eob",
-            "Starts an atomic batch, and commits it with an end-of-batch marker.",
-            since="2.14",
-            conflict=batch_conflict,
-            step="publish",
-        ),
-        Spelling(
-            "fast-batch",
-            "Ends a fast-ingest batch, which begins with an unchecked message.",
-            since="2.14",
-            conflict=batch_conflict,
-            step="publish",
-        ),
-        Spelling("append", "Publishes a value without a condition.", step="add"),
-        Spelling("create", "Publishes a value if its subject has no message.", step="add"),
-        Spelling("purge-subject", "Purges the element's subject.", step="remove"),
-        Spelling("purge-to-sequence", "Purges the subject up to its message.", step="remove"),
-        Spelling("delete-message", "Deletes the message by its sequence number.", step="remove"),
-        Spelling("erase-message", "Deletes the message, and overwrites its bytes.", step="remove"),
-        Spelling("leader-get", "Asks the leader for a subject's last message.", step="get"),
-        Spelling("direct-get", "Asks any replica, with a direct get.", step="get"),
-        Spelling("direct-get-subject", "Appends the subject to that of a direct get.", step="get"),
-        Spelling("multi-get", "Sends a direct get with `multi_last`.", "2.11", step="get"),
-        Spelling("write-back", "Writes the value again, if it is still the last.", step="confirm"),
-        Spelling(
-            "expected-other-subject",
-            "Publishes to another subject, if the value is still the last.",
-            since="2.11",
-            step="confirm",
-        ),
-        Spelling("delete-marker", "Publishes a `DEL` marker.", step="delete"),
-        Spelling("purge-marker", "Publishes a `PURGE` marker with a rollup.", step="delete"),
-        Spelling("scan-all", "Reads a replica with a consumer in memory.", step="scan"),
-        Spelling("scan-filter", "Gives the consumer a filter.", step="scan"),
-        Spelling("scan-filters", "Gives the consumer two filters.", "2.10", step="scan"),
-        Spelling("scan-from-sequence", "Starts the consumer at a sequence number.", step="scan"),
-        Spelling("scan-last-per-subject", "Consumes each subject's last message.", step="scan"),
-        Spelling("scan-file-consumer", "Stores the consumer in files.", step="scan"),
-        Spelling("consumer", "Gives a queue a durable pull consumer.", step="queue"),
-        Spelling("consumer-filters", "Gives that consumer two filters.", "2.10", step="queue"),
-        Spelling("consumer-backoff", "Gives that consumer a `backoff`.", step="queue"),
-        Spelling("consumer-priority-group", "Gives it a priority group.", "2.11", step="queue"),
-        Spelling("pull-no-wait", "Pulls a message if one is available.", step="receive"),
-        Spelling("pull-expires", "Waits 50 ms for a message.", step="receive"),
-        Spelling("pull-max-bytes", "Pulls with a limit on the size.", step="receive"),
-        Spelling("ack", "Sends `+ACK`, and waits for the confirmation.", step="ack"),
-        Spelling("ack-after-progress", "Sends `+WPI` before that.", step="ack"),
-        Spelling("term", "Sends `+TERM`, which ends the deliveries.", step="ack"),
-        Spelling("nak", "Sends `-NAK`.", step="reject"),
-        Spelling("nak-with-delay", "Sends `-NAK` with a delay of 20 ms.", step="reject"),
-    )
+def list_stream_flags(spellings: SpellingChooser) -> list[str]:
+    """Return the fields of the stream's configuration that the enabled spellings need."""
+    return [
+        spelling.flag
+        for step in STEPS
+        for spelling in spellings.list_enabled(step)
+        if isinstance(spelling, FlaggedSpelling)
+    ]
+
+
+def _filter_queue(prefix: str) -> dict[str, Any]:
+    return {"filter_subject": f"{prefix}.*"}
+
+
+MESSAGE_ID = Spelling[Headers]("message-id", "Adds a unique `Nats-Msg-Id`.", {})
+ATOMIC_BATCH = FlaggedSpelling[Headers](
+    "atomic-batch",
+    "Commits an atomic batch, which begins with an unchecked message.",
+    {},
+    flag="allow_atomic",
+    since="2.12",
+    needs=(_NO_RETRIES,),
+)
+ATOMIC_BATCH_WITH_MARKER = FlaggedSpelling[Headers](
+    "atomic-batch-eob",
+    "Starts an atomic batch, and commits it with an end-of-batch marker.",
+    {},
+    flag="allow_atomic",
+    since="2.14",
+    needs=(_NO_RETRIES,),
+)
+FAST_BATCH = FlaggedSpelling[Headers](
+    "fast-batch",
+    "Ends a fast-ingest batch, which begins with an unchecked message.",
+    {},
+    flag="allow_batched",
+    since="2.14",
+    needs=(_NO_RETRIES,),
+)
+# The constant headers of a message.
+PUBLISH = Step[Headers](
+    "publish",
+    Spelling("publish", "Publishes a message, and waits for the reply.", {}),
+    MESSAGE_ID,
+    Spelling(
+        "expected-stream", "Adds `Nats-Expected-Stream`.", {"Nats-Expected-Stream": STREAM_NAME}
+    ),
+    FlaggedSpelling(
+        "rollup",
+        "Adds `Nats-Rollup: sub`, which drops older versions.",
+        {"Nats-Rollup": "sub"},
+        flag="allow_rollup_hdrs",
+    ),
+    FlaggedSpelling(
+        "message-ttl",
+        "Adds a `Nats-TTL` of ten years.",
+        {"Nats-TTL": "87600h"},
+        flag="allow_msg_ttl",
+        since="2.11",
+    ),
+    ATOMIC_BATCH,
+    ATOMIC_BATCH_WITH_MARKER,
+    FAST_BATCH,
+)
+ADD = Step[Headers](
+    "add",
+    Spelling("append", "Publishes a value without a condition.", {}),
+    Spelling(
+        "create", "Publishes a value if its subject has no message.", {EXPECTED_SEQUENCE: "0"}
+    ),
+)
+# Returns the API and the body of the request, given the message's subject and sequence number.
+# Without one, the client purges the subject, and does not look the message up.
+REMOVE = Step[Callable[[str, int], tuple[str, dict[str, Any]]] | None](
+    "remove",
+    Spelling("purge-subject", "Purges the element's subject.", None),
+    Spelling(
+        "purge-to-sequence",
+        "Purges the subject up to its message.",
+        lambda subject, sequence: ("STREAM.PURGE", {"filter": subject, "seq": sequence + 1}),
+    ),
+    Spelling(
+        "delete-message",
+        "Deletes the message by its sequence number.",
+        lambda subject, sequence: ("STREAM.MSG.DELETE", {"seq": sequence, "no_erase": True}),
+    ),
+    Spelling(
+        "erase-message",
+        "Deletes the message, and overwrites its bytes.",
+        lambda subject, sequence: ("STREAM.MSG.DELETE", {"seq": sequence, "no_erase": False}),
+    ),
+)
+# Returns the end of the subject of a direct get, and its body if it has one. Without this function,
+# the client asks the leader.
+GET = Step[Callable[[str], tuple[str, dict[str, Any] | None]] | None](
+    "get",
+    Spelling("leader-get", "Asks the leader for a subject's last message.", None),
+    FlaggedSpelling(
+        "direct-get",
+        "Asks any replica, with a direct get.",
+        lambda subject: ("", {"last_by_subj": subject}),
+        flag="allow_direct",
+    ),
+    FlaggedSpelling(
+        "direct-get-subject",
+        "Appends the subject to that of a direct get.",
+        lambda subject: (f".{subject}", None),
+        flag="allow_direct",
+    ),
+    FlaggedSpelling(
+        "multi-get",
+        "Sends a direct get with `multi_last`.",
+        lambda subject: ("", {"multi_last": [subject]}),
+        flag="allow_direct",
+        since="2.11",
+    ),
+)
+CONFIRM_ON_OTHER_SUBJECT = Spelling(
+    "expected-other-subject",
+    "Publishes to another subject, if the value is still the last.",
+    None,
+    since="2.11",
+)
+CONFIRM = Step(
+    "confirm",
+    Spelling("write-back", "Writes the value again, if it is still the last.", None),
+    CONFIRM_ON_OTHER_SUBJECT,
+)
+DELETE = Step[Headers](
+    "delete",
+    Spelling("delete-marker", "Publishes a `DEL` marker.", DELETION_MARKER),
+    FlaggedSpelling(
+        "purge-marker",
+        "Publishes a `PURGE` marker with a rollup.",
+        {"KV-Operation": "PURGE", "Nats-Rollup": "sub"},
+        flag="allow_rollup_hdrs",
+    ),
+)
+# The arguments of nats-py's `add_consumer`.
+SCAN = Step[Mapping[str, Any]](
+    "scan",
+    Spelling("scan-all", "Reads a replica with a consumer in memory.", {}),
+    Spelling("scan-filter", "Gives the consumer a filter.", {"filter_subject": "set.>"}),
+    Spelling(
+        "scan-filters",
+        "Gives the consumer two filters.",
+        {"filter_subjects": ["set.*.*", "kv.*"]},
+        since="2.10",
+    ),
+    Spelling(
+        "scan-from-sequence",
+        "Starts the consumer at a sequence number.",
+        {"deliver_policy": "by_start_sequence", "opt_start_seq": 1},
+    ),
+    Spelling(
+        "scan-last-per-subject",
+        "Consumes each subject's last message.",
+        {"deliver_policy": "last_per_subject", "filter_subject": "set.>"},
+    ),
+    Spelling("scan-file-consumer", "Stores the consumer in files.", {"mem_storage": False}),
+)
+# Returns fields of the configuration of a queue's consumer, given the prefix of its subjects.
+QUEUE = Step[Callable[[str], dict[str, Any]]](
+    "queue",
+    Spelling("consumer", "Gives a queue a durable pull consumer.", _filter_queue),
+    Spelling(
+        "consumer-filters",
+        "Gives that consumer two filters.",
+        lambda prefix: {"filter_subjects": [f"{prefix}.*", f"{prefix}.unused.>"]},
+        since="2.10",
+    ),
+    Spelling(
+        "consumer-backoff",
+        "Gives that consumer a `backoff`.",
+        lambda prefix: {
+            **_filter_queue(prefix),
+            "backoff": [ACK_WAIT // 4, ACK_WAIT],
+            "max_deliver": 10**6,
+        },
+    ),
+    Spelling(
+        "consumer-priority-group",
+        "Gives it a priority group.",
+        lambda prefix: {
+            **_filter_queue(prefix),
+            "priority_groups": ["all"],
+            "priority_policy": "overflow",
+        },
+        since="2.11",
+    ),
+)
+# Fields of a pull request.
+RECEIVE = Step[Mapping[str, Any]](
+    "receive",
+    Spelling("pull-no-wait", "Pulls a message if one is available.", {"no_wait": True}),
+    Spelling("pull-expires", "Waits 50 ms for a message.", {"expires": 50 * MS}),
+    Spelling(
+        "pull-max-bytes", "Pulls with a limit on the size.", {"no_wait": True, "max_bytes": 2**21}
+    ),
+)
+# What a client sends to the reply subject of a delivery.
+ACK = Step[tuple[bytes, ...]](
+    "ack",
+    Spelling("ack", "Sends `+ACK`, and waits for the confirmation.", (b"+ACK",)),
+    Spelling("ack-after-progress", "Sends `+WPI` before that.", (b"+WPI", b"+ACK")),
+    Spelling("term", "Sends `+TERM`, which ends the deliveries.", (b"+TERM",)),
+)
+REJECT = Step[tuple[bytes, ...]](
+    "reject",
+    Spelling("nak", "Sends `-NAK`.", (b"-NAK",)),
+    Spelling(
+        "nak-with-delay",
+        "Sends `-NAK` with a delay of 20 ms.",
+        (b'-NAK {"delay": %d}' % (20 * MS),),
+    ),
+)
+STEPS: tuple[Step[Any], ...] = (
+    PUBLISH,
+    ADD,
+    REMOVE,
+    GET,
+    CONFIRM,
+    DELETE,
+    SCAN,
+    QUEUE,
+    RECEIVE,
+    ACK,
+    REJECT,
+)

@@ -2,25 +2,23 @@
 
 In the workload's stream, tasks change only the messages under "bulk.", which no workload reads. A
 temporary stream has a fixed name for each task and node, so interrupted tasks leave few behind. A
-temporary consumer expires.
+temporary consumer expires. A server forwards each request to the responsible leader.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
-from random import Random
-from typing import Any
+from typing import Any, Protocol
 from uuid import uuid4
 
-from msgspec import Struct
-
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.databases.declarations import Requirement
 from weaklink.systems.databases.nats.api import (
     ADMIN_CONNECTION,
     ADMIN_TIMEOUT_S,
@@ -40,7 +38,8 @@ from weaklink.systems.databases.nats.api import (
 )
 from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.requests import get_status, pull_message
-from weaklink.systems.databases.nats.spellings import StreamType
+from weaklink.systems.databases.nats.stream import StreamType, get_stream_type
+from weaklink.systems.databases.tasks import Task, TaskContext
 
 ELECTION_POLL_INTERVAL_S = 0.5
 COPY_TIME_S = 0.7  # How long a mirror exists.
@@ -79,74 +78,22 @@ TEMPORARY_STREAMS: tuple[dict[str, Any], ...] = (
 SYSTEM_SUBJECTS = ("$SYS.", "$JS.API.META.")
 
 
-class TaskContext(Struct, frozen=True, kw_only=True):
-    """What one execution of a task needs.
+class NatsCluster(Protocol):
+    """What the tasks need from the system."""
 
-    Attributes:
-        cluster: The cluster.
-        server: The task's target.
-        server_name: The name under which the other servers know it.
-        password: The password of the system account.
-        options: The plan's options.
-        stream_config: The configuration with which the workload's stream was created.
-        queue_consumers: The names of the consumers of the workload's queues.
-        rng: The source of this execution's choices and payloads.
-    """
-
-    cluster: ClusterContext
-    server: NodeAddress
-    server_name: str
-    password: str
     options: NatsOptions
-    stream_config: Mapping[str, Any]
-    queue_consumers: Sequence[str]
-    rng: Random
+    password: str
+    queue_consumers: set[str]
 
     @property
-    def replicas(self) -> int:
-        """The number of replicas of the workload's stream."""
-        return int(self.stream_config["num_replicas"])
+    def stream_config(self) -> Mapping[str, Any]:
+        """The configuration with which the workload's stream was created."""
 
-    def connect(self) -> AbstractAsyncContextManager[Any]:
-        """Connect to the target, which forwards each request to the responsible leader."""
-        return open_admin_connection(self.server)
+    def get_server_name(self, node: NodeId) -> str:
+        """Return the name under which the other servers know `node`."""
 
 
-def list_tasks(stream_type: StreamType, nodes: int) -> tuple[Task, ...]:
-    """Return the tasks of a cluster with this many nodes."""
-    needs_cluster = "needs several nodes" if nodes == 1 else ""
-    is_queue = stream_type is StreamType.QUEUE
-    needs_queue = "" if is_queue else "needs the workload acked-queue"
-    return (
-        Task("reload", "Reloads the configuration.", since="2.10"),
-        Task(
-            "elect-meta-leader",
-            "Asks the leader of the metadata group to hand over, from 2.11 to the target.",
-            conflict=needs_cluster,
-        ),
-        Task("kick-clients", "Closes the connections of the target's clients.", since="2.10"),
-        Task("inspect", "Requests the health checks, and reports with all details."),
-        Task("update-stream", "Changes limits, the compression or other fields of the stream."),
-        Task("backup-stream", "Downloads a snapshot of the stream, with verified checksums."),
-        Task(
-            "mirror-stream",
-            "Creates a mirror of the stream or sources it, and drops the copy.",
-            conflict="would consume the messages of a queue" if is_queue else "",
-        ),
-        Task("update-consumer", "Changes the limits of a queue's consumer.", conflict=needs_queue),
-        Task("pause-consumer", "Pauses a queue's consumer briefly.", "2.11", conflict=needs_queue),
-        Task(
-            "step-down-consumer",
-            "Asks the leader of a queue's consumer to step down.",
-            conflict=needs_queue or needs_cluster,
-        ),
-        Task("create-consumer", "Creates a consumer of bulk data, acknowledges, and deletes it."),
-        Task("create-stream", "Creates another stream, publishes, changes its replicas, drops it."),
-        Task(BULK_LOAD, "Publishes 10 MB to the stream, and purges older bulk data."),
-        Task("fill-stream", "Publishes 10 MB to a second stream, which discards old messages."),
-        Task("purge-bulk", "Purges the bulk data, or all but its newest messages."),
-        Task("delete-bulk", "Deletes or erases single messages of the bulk data."),
-    )
+_Context = TaskContext[NatsCluster]
 
 
 async def send_statement(statement: str, node: NodeAddress, password: str) -> None:
@@ -167,30 +114,34 @@ async def send_statement(statement: str, node: NodeAddress, password: str) -> No
 # Servers.
 
 
-async def _reload(task: TaskContext) -> None:
-    server_id = (await fetch_report(task.server))["server_id"]
-    await request_once(task.server, f"$SYS.REQ.SERVER.{server_id}.RELOAD", {}, task.password)
+async def _reload(task: _Context) -> None:
+    server_id = (await fetch_report(task.address))["server_id"]
+    await request_once(
+        task.address, f"$SYS.REQ.SERVER.{server_id}.RELOAD", {}, task.database.password
+    )
 
 
-async def _elect_meta_leader(task: TaskContext) -> None:
+async def _elect_meta_leader(task: _Context) -> None:
     subject = "$JS.API.META.LEADER.STEPDOWN"
-    if task.options.is_older_than(2, 11):  # The leader chooses its successor.
-        await request_once(task.server, subject, {}, task.password)
+    if task.database.options.is_older_than(2, 11):  # The leader chooses its successor.
+        await request_once(task.address, subject, {}, task.database.password)
         return
-    name = task.server_name
-    report = await fetch_report(task.server)
+    name = task.database.get_server_name(task.node)
+    report = await fetch_report(task.address)
     if report["meta_cluster"].get("leader") == name:  # It cannot hand over to itself.
-        await request_once(task.server, subject, {}, task.password)
+        await request_once(task.address, subject, {}, task.database.password)
         while report["meta_cluster"].get("leader") in (name, None):
             await asyncio.sleep(ELECTION_POLL_INTERVAL_S)
-            report = await fetch_report(task.server)
-    await request_once(task.server, subject, {"placement": {"preferred": name}}, task.password)
+            report = await fetch_report(task.address)
+    await request_once(
+        task.address, subject, {"placement": {"preferred": name}}, task.database.password
+    )
 
 
-async def _kick_clients(task: TaskContext) -> None:
-    report = await fetch_endpoint(task.server, "connz")
+async def _kick_clients(task: _Context) -> None:
+    report = await fetch_endpoint(task.address, "connz")
     subject = f"$SYS.REQ.SERVER.{report['server_id']}.KICK"
-    async with open_admin_connection(task.server, task.password) as connection:
+    async with open_admin_connection(task.address, task.database.password) as connection:
         for client in report["connections"]:
             if client.get("name") == ADMIN_CONNECTION:
                 continue
@@ -201,10 +152,10 @@ async def _kick_clients(task: TaskContext) -> None:
                     raise
 
 
-async def _inspect(task: TaskContext) -> None:
+async def _inspect(task: _Context) -> None:
     for path in ("healthz", "healthz?details=true", "jsz?consumers=true&config=true&raft=true"):
-        await fetch_endpoint(task.server, path)
-    async with task.connect() as connection:
+        await fetch_endpoint(task.address, path)
+    async with open_admin_connection(task.address) as connection:
         await _call(connection, "STREAM.INFO", {"deleted_details": True, "subjects_filter": ">"})
         await _call(connection, "CONSUMER.LIST")
         await request(connection, "$JS.API.STREAM.LIST")
@@ -213,19 +164,19 @@ async def _inspect(task: TaskContext) -> None:
 # The workload's stream.
 
 
-async def _update_stream(task: TaskContext) -> None:
+async def _update_stream(task: _Context) -> None:
     """Apply some of `STREAM_UPDATES`, which undoes the others."""
-    config = dict(task.stream_config)
+    config = dict(task.database.stream_config)
     for update in task.rng.sample(STREAM_UPDATES, 2):
         config.update(update)
     if task.rng.random() < 0.5:
         config["subjects"] = [*config["subjects"], "unused.>"]
-    async with task.connect() as connection:
-        await _call(connection, "STREAM.UPDATE", {**config, **task.options.stream_config})
+    async with open_admin_connection(task.address) as connection:
+        await _call(connection, "STREAM.UPDATE", {**config, **task.database.options.stream_config})
 
 
-async def _back_up_stream(task: TaskContext) -> None:
-    async with task.connect() as connection:
+async def _back_up_stream(task: _Context) -> None:
+    async with open_admin_connection(task.address) as connection:
         inbox = connection.new_inbox()
         chunks = await connection.subscribe(inbox)
         await _call(connection, "STREAM.SNAPSHOT", {"deliver_subject": inbox, "jsck": True})
@@ -236,17 +187,17 @@ async def _back_up_stream(task: TaskContext) -> None:
         raise NatsApiError(f"the snapshot ended with {chunk.headers}")
 
 
-async def _mirror_stream(task: TaskContext) -> None:
+async def _mirror_stream(task: _Context) -> None:
     origin = {"name": STREAM_NAME}
     config = task.rng.choice(({"mirror": origin}, {"sources": [origin]}))
     async with (
-        task.connect() as connection,
+        open_admin_connection(task.address) as connection,
         _open_temporary_stream(task, connection, "copy", config),
     ):
         await asyncio.sleep(COPY_TIME_S)
 
 
-async def _create_consumer(task: TaskContext) -> None:
+async def _create_consumer(task: _Context) -> None:
     name = uuid4().hex
     config = {
         "durable_name": name,
@@ -256,7 +207,7 @@ async def _create_consumer(task: TaskContext) -> None:
         "inactive_threshold": CONSUMER_EXPIRY,
     }
     consumer = f"{STREAM_NAME}.{name}"
-    async with task.connect() as connection:
+    async with open_admin_connection(task.address) as connection:
         body = {"stream_name": STREAM_NAME, "config": config}
         await request(connection, f"$JS.API.CONSUMER.CREATE.{consumer}", body)
         await _publish_bulk(task, connection, f"bulk.{name}", range(FEW_MESSAGES), 100)
@@ -272,9 +223,9 @@ async def _create_consumer(task: TaskContext) -> None:
 # The consumers of queues.
 
 
-async def _update_consumer(task: TaskContext) -> None:
+async def _update_consumer(task: _Context) -> None:
     consumer = _choose_queue_consumer(task)
-    async with task.connect() as connection:
+    async with open_admin_connection(task.address) as connection:
         config = (await request(connection, f"$JS.API.CONSUMER.INFO.{consumer}"))["config"]
         config["max_ack_pending"] = task.rng.choice((-1, 10**6))
         config["max_batch"] = task.rng.randrange(1, 100)
@@ -282,27 +233,27 @@ async def _update_consumer(task: TaskContext) -> None:
         await request(connection, f"$JS.API.CONSUMER.CREATE.{consumer}", body)
 
 
-async def _pause_consumer(task: TaskContext) -> None:
+async def _pause_consumer(task: _Context) -> None:
     body = {"pause_until": datetime.now(UTC) + CONSUMER_PAUSE}
-    await request_once(task.server, f"$JS.API.CONSUMER.PAUSE.{_choose_queue_consumer(task)}", body)
+    await request_once(task.address, f"$JS.API.CONSUMER.PAUSE.{_choose_queue_consumer(task)}", body)
 
 
-async def _step_down_consumer(task: TaskContext) -> None:
+async def _step_down_consumer(task: _Context) -> None:
     subject = f"$JS.API.CONSUMER.LEADER.STEPDOWN.{_choose_queue_consumer(task)}"
-    await request_once(task.server, subject)
+    await request_once(task.address, subject)
 
 
-def _choose_queue_consumer(task: TaskContext) -> str:
+def _choose_queue_consumer(task: _Context) -> str:
     """Return the last two tokens of the subject of a request about a consumer."""
-    if not task.queue_consumers:
+    if not task.database.queue_consumers:
         raise OSError("no client has created a consumer yet")
-    return f"{STREAM_NAME}.{task.rng.choice(task.queue_consumers)}"
+    return f"{STREAM_NAME}.{task.rng.choice(sorted(task.database.queue_consumers))}"
 
 
 # Bulk data.
 
 
-async def _load_bulk(task: TaskContext) -> None:
+async def _load_bulk(task: _Context) -> None:
     server = task.cluster.addresses[task.cluster.leader or task.cluster.contact]
     async with open_admin_connection(server) as connection:
         last = (await _call(connection, "STREAM.INFO"))["state"]["last_seq"]
@@ -333,29 +284,29 @@ async def _discard_bulk(connection: Any, end: int) -> None:
                 await _call(connection, "STREAM.MSG.DELETE", {"seq": sequence, "no_erase": True})
 
 
-async def _fill_stream(task: TaskContext) -> None:
+async def _fill_stream(task: _Context) -> None:
     name = OTHER_STREAM_NAME
-    async with task.connect() as connection:
+    async with open_admin_connection(task.address) as connection:
         try:
             await request(connection, f"$JS.API.STREAM.INFO.{name}")
         except NatsApiError as error:
             if error.code != STREAM_NOT_FOUND:
                 raise
-            config = _configure_stream(name, task.replicas, {"subjects": [f"{name}.>"]})
+            config = _configure_stream(name, _count_replicas(task), {"subjects": [f"{name}.>"]})
             await request(connection, f"$JS.API.STREAM.CREATE.{name}", config)
         await _publish_bulk(task, connection, name, range(BULK_MESSAGES), BULK_MESSAGE_SIZE)
 
 
-async def _purge_bulk(task: TaskContext) -> None:
+async def _purge_bulk(task: _Context) -> None:
     body = task.rng.choice(({}, {"keep": task.rng.randrange(1, BULK_MESSAGES)}))
-    async with task.connect() as connection:
+    async with open_admin_connection(task.address) as connection:
         await _publish_bulk(task, connection, "bulk.small", range(FEW_MESSAGES), 100)
         await _call(connection, "STREAM.PURGE", {"filter": PURGED_SUBJECTS, **body})
 
 
-async def _delete_bulk(task: TaskContext) -> None:
+async def _delete_bulk(task: _Context) -> None:
     """Delete a new message, and some older ones if there are any."""
-    async with task.connect() as connection:
+    async with open_admin_connection(task.address) as connection:
         await _publish_bulk(task, connection, "bulk.small", range(1), 100)
         indexes = task.rng.sample(range(BULK_MESSAGES), FEW_MESSAGES)
         for subject in ("bulk.small.0", *(f"bulk.large.{index}" for index in indexes)):
@@ -366,7 +317,7 @@ async def _delete_bulk(task: TaskContext) -> None:
 
 
 async def _publish_bulk(
-    task: TaskContext, connection: Any, prefix: str, indexes: range, size: int
+    task: _Context, connection: Any, prefix: str, indexes: range, size: int
 ) -> None:
     """Publish a message of `size` bytes to each subject "<prefix>.<index>"."""
     seed = task.rng.random()
@@ -387,28 +338,28 @@ async def _publish_bulk(
 # Temporary streams.
 
 
-async def _create_stream(task: TaskContext) -> None:
-    prefix = f"temporary.{task.server.name}"
+async def _create_stream(task: _Context) -> None:
+    prefix = f"temporary.{task.node}"
     fields = {"subjects": [f"{prefix}.>"], **task.rng.choice(TEMPORARY_STREAMS)}
     async with (
-        task.connect() as connection,
+        open_admin_connection(task.address) as connection,
         _open_temporary_stream(task, connection, "temporary", fields) as config,
     ):
         await _publish_bulk(task, connection, prefix, range(FEW_MESSAGES), 1000)
-        replicas = task.replicas if config["num_replicas"] == 1 else 1
+        replicas = _count_replicas(task) if config["num_replicas"] == 1 else 1
         subject = f"$JS.API.STREAM.UPDATE.{config['name']}"
         await request(connection, subject, {**config, "num_replicas": replicas})
 
 
 @asynccontextmanager
 async def _open_temporary_stream(
-    task: TaskContext, connection: Any, prefix: str, fields: Mapping[str, Any]
+    task: _Context, connection: Any, prefix: str, fields: Mapping[str, Any]
 ) -> AsyncIterator[dict[str, Any]]:
     """Create a stream and yield its configuration. After an error, the next task drops it."""
-    name = f"{prefix}-{task.server.name}"
+    name = f"{prefix}-{task.node}"
     with ignore_error(STREAM_NOT_FOUND):
         await request(connection, f"$JS.API.STREAM.DELETE.{name}")
-    config = _configure_stream(name, task.rng.choice((1, task.replicas)), fields)
+    config = _configure_stream(name, task.rng.choice((1, _count_replicas(task))), fields)
     await request(connection, f"$JS.API.STREAM.CREATE.{name}", config)
     yield config
     await request(connection, f"$JS.API.STREAM.DELETE.{name}")
@@ -423,21 +374,86 @@ async def _call(connection: Any, api: str, body: Any = None) -> dict[str, Any]:
     return await request(connection, f"$JS.API.{api}.{STREAM_NAME}", body)
 
 
-TASK_FUNCTIONS: dict[str, Callable[[TaskContext], Awaitable[None]]] = {
-    "reload": _reload,
-    "elect-meta-leader": _elect_meta_leader,
-    "kick-clients": _kick_clients,
-    "inspect": _inspect,
-    "update-stream": _update_stream,
-    "backup-stream": _back_up_stream,
-    "mirror-stream": _mirror_stream,
-    "update-consumer": _update_consumer,
-    "pause-consumer": _pause_consumer,
-    "step-down-consumer": _step_down_consumer,
-    "create-consumer": _create_consumer,
-    "create-stream": _create_stream,
-    BULK_LOAD: _load_bulk,
-    "fill-stream": _fill_stream,
-    "purge-bulk": _purge_bulk,
-    "delete-bulk": _delete_bulk,
-}
+def _count_replicas(task: _Context) -> int:
+    return int(task.database.stream_config["num_replicas"])
+
+
+_SEVERAL_NODES = Requirement[NatsOptions](
+    "needs several nodes", lambda deployment: deployment.nodes > 1
+)
+_QUEUE = Requirement[NatsOptions](
+    "needs the workload acked-queue",
+    lambda deployment: get_stream_type(deployment.workload) is StreamType.QUEUE,
+)
+_NO_QUEUE = Requirement[NatsOptions](
+    "would consume the messages of a queue", lambda deployment: not _QUEUE.is_met(deployment)
+)
+TASKS: tuple[Task[NatsCluster], ...] = (
+    Task("reload", "Reloads the configuration.", _reload, since="2.10"),
+    Task(
+        "elect-meta-leader",
+        "Asks the leader of the metadata group to hand over, from 2.11 to the target.",
+        _elect_meta_leader,
+        needs=(_SEVERAL_NODES,),
+    ),
+    Task(
+        "kick-clients",
+        "Closes the connections of the target's clients.",
+        _kick_clients,
+        since="2.10",
+    ),
+    Task("inspect", "Requests the health checks, and reports with all details.", _inspect),
+    Task(
+        "update-stream",
+        "Changes limits, the compression or other fields of the stream.",
+        _update_stream,
+    ),
+    Task(
+        "backup-stream",
+        "Downloads a snapshot of the stream, with verified checksums.",
+        _back_up_stream,
+    ),
+    Task(
+        "mirror-stream",
+        "Creates a mirror of the stream or sources it, and drops the copy.",
+        _mirror_stream,
+        needs=(_NO_QUEUE,),
+    ),
+    Task(
+        "update-consumer",
+        "Changes the limits of a queue's consumer.",
+        _update_consumer,
+        needs=(_QUEUE,),
+    ),
+    Task(
+        "pause-consumer",
+        "Pauses a queue's consumer briefly.",
+        _pause_consumer,
+        since="2.11",
+        needs=(_QUEUE,),
+    ),
+    Task(
+        "step-down-consumer",
+        "Asks the leader of a queue's consumer to step down.",
+        _step_down_consumer,
+        needs=(_QUEUE, _SEVERAL_NODES),
+    ),
+    Task(
+        "create-consumer",
+        "Creates a consumer of bulk data, acknowledges, and deletes it.",
+        _create_consumer,
+    ),
+    Task(
+        "create-stream",
+        "Creates another stream, publishes, changes its replicas, drops it.",
+        _create_stream,
+    ),
+    Task(BULK_LOAD, "Publishes 10 MB to the stream, and purges older bulk data.", _load_bulk),
+    Task(
+        "fill-stream",
+        "Publishes 10 MB to a second stream, which discards old messages.",
+        _fill_stream,
+    ),
+    Task("purge-bulk", "Purges the bulk data, or all but its newest messages.", _purge_bulk),
+    Task("delete-bulk", "Deletes or erases single messages of the bulk data.", _delete_bulk),
+)

@@ -18,7 +18,7 @@ import struct
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Any, Self
 
 from msgspec import json
 from msgspec.structs import replace
@@ -40,22 +40,13 @@ from weaklink.harness.interfaces.external_system import (
     LaunchSpec,
     ObservationCallback,
 )
-from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
-from weaklink.systems.databases.rabbitmq.client import (
-    DEAD_LETTERING,
-    RabbitMQClient,
-    list_spellings,
-)
+from weaklink.systems.databases.rabbitmq.client import RabbitMQClient
 from weaklink.systems.databases.rabbitmq.guarantees import declare_rabbitmq
 from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
-from weaklink.systems.databases.rabbitmq.tasks import (
-    TOOLS,
-    RabbitMQTasks,
-    format_erlang_name,
-    list_tasks,
-)
+from weaklink.systems.databases.rabbitmq.spellings import DEAD_LETTERING, STEPS
+from weaklink.systems.databases.rabbitmq.tasks import TASKS, TOOLS, format_erlang_name, run_commands
 from weaklink.systems.databases.server import (
     OBJECTS,
     BuiltInDatabase,
@@ -63,6 +54,7 @@ from weaklink.systems.databases.server import (
     format_section,
     make_settings,
 )
+from weaklink.systems.databases.tasks import TaskContext
 
 SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # The wrapper on PATH needs a dedicated user.
 BASH = HostRequirement("bash", "bash")
@@ -90,6 +82,8 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
     """A cluster of RabbitMQ brokers whose queues all have the same type."""
 
     name = "rabbitmq"
+    tasks = TASKS
+    steps = STEPS
     server_package = ServerPackage("rabbitmq-server")
     supports = frozenset({"enqueue", "dequeue", "drain", "receive", "ack", "reject"})
     capabilities = ExternalCapabilities(reads_anywhere=True, supports_relays=True)
@@ -116,7 +110,6 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         super().__init__(nodes, options)
         raise_errors(_find_invalid_commands(options.tasks))
         self.workload_queues: set[str] = set()
-        self._tasks = RabbitMQTasks(self, self._run_tool)
         self.capabilities = declare_rabbitmq(self.capabilities, options, len(self.nodes))
         self._server = SERVER_PATH
         if options.version:
@@ -158,7 +151,7 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
                 "rabbitmq.conf": "".join(lines),
                 "definitions.json": self._render_definitions(),
                 "plugins": "[].",
-                "cookie": self._password,
+                "cookie": self.password,
             },
             {**format_section(settings, ENVIRONMENT), "ERL_FLAGS": " ".join(flags)},
         )
@@ -243,7 +236,7 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
 
     def url(self, node: NodeAddress) -> str:
         """Return the AMQP URL by which clients connect to `node`, with credentials."""
-        return f"amqp://{USER}:{self._password}@{node.endpoint('client')}/"
+        return f"amqp://{USER}:{self.password}@{node.endpoint('client')}/"
 
     def _render_definitions(self) -> str:
         """Return the JSON file that defines RabbitMQ's user and queue mirroring policy."""
@@ -257,7 +250,7 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         }
         definitions = {
             "vhosts": [{"name": "/"}],
-            "users": [{"name": USER, "password": self._password, "tags": ""}],
+            "users": [{"name": USER, "password": self.password, "tags": ""}],
             "permissions": [{"user": USER, "vhost": "/", **permissions}],
             "policies": [mirror_policy] if self.options.queue == "mirrored" else [],
         }
@@ -286,7 +279,7 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
     async def is_member(self, node: NodeId, cluster: ClusterContext) -> bool:
         """Return whether the contact lists `node` in the cluster's status."""
         command = ("rabbitmqctl", "cluster_status", "--formatter=json")
-        status = json.decode(await self._run_tool(cluster, cluster.contact, *command))
+        status = json.decode(await self.run_tool(cluster, cluster.contact, *command))
         return format_erlang_name(cluster.peers[node]) in status["disk_nodes"]
 
     async def remove_member(self, node: NodeId, cluster: ClusterContext) -> None:
@@ -294,8 +287,8 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         name = format_erlang_name(cluster.peers[node])
         await self._change_replicas(cluster, cluster.contact, "shrink", name)
         with contextlib.suppress(InfrastructureError):  # It may be down already.
-            await self._run_tool(cluster, node, "rabbitmqctl", "stop_app")
-        await self._run_tool(cluster, cluster.contact, "rabbitmqctl", "forget_cluster_node", name)
+            await self.run_tool(cluster, node, "rabbitmqctl", "stop_app")
+        await self.run_tool(cluster, cluster.contact, "rabbitmqctl", "forget_cluster_node", name)
 
     async def finish_join(self, node: NodeId, cluster: ClusterContext) -> None:
         """Give a new broker a replica of each quorum queue. It joins the cluster as it starts."""
@@ -303,32 +296,18 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         await (await self.connect(cluster.addresses[node])).close()  # It may still be starting.
         await self._change_replicas(cluster, node, "grow", name, "all")
 
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        return (*list_spellings(self.options.queue), *list_tasks(self.options, len(self.nodes)))
-
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run a built-in task on the broker `node`."""
-        await self._tasks.run(task, node, cluster)
-
-    async def run_statements(
-        self, statements: Sequence[str], node: NodeId, cluster: ClusterContext
-    ) -> None:
-        """Run command lines of RabbitMQ's tools, such as "rabbitmqctl force_gc", for `node`."""
-        await self._tasks.run_commands(statements, node, cluster)
-
-    async def finish_maintenance(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Undo what a task has left behind."""
-        await self._tasks.finish(task, node, cluster)
+    async def run_statements(self, statements: Sequence[str], task: TaskContext[Self]) -> None:
+        """Run command lines of RabbitMQ's tools, such as "rabbitmqctl force_gc", for the target."""
+        await run_commands(statements, task)
 
     async def _change_replicas(self, cluster: ClusterContext, node: NodeId, *args: str) -> None:
         """Run `rabbitmq-queues grow` or `shrink`, which exit with 0 even if a queue refuses."""
         flags = ("--errors-only", "--silent", "--formatter=json")
-        output = await self._run_tool(cluster, node, "rabbitmq-queues", *args, *flags)
+        output = await self.run_tool(cluster, node, "rabbitmq-queues", *args, *flags)
         if errors := json.decode(output):
             raise RuntimeError(f"cannot {args[0]} all queues: {errors}")
 
-    async def _run_tool(self, cluster: ClusterContext, node: NodeId, tool: str, *args: str) -> str:
+    async def run_tool(self, cluster: ClusterContext, node: NodeId, tool: str, *args: str) -> str:
         """Run one of the programs next to the server, for the broker `node`."""
         return await cluster.run(node, [str(PurePosixPath(self._server).with_name(tool)), *args])
 
@@ -351,7 +330,7 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
         port = node.ports["client"]
         address = node.address
         return await connect(
-            host=address, port=port, login=USER, password=self._password, timeout=1.0
+            host=address, port=port, login=USER, password=self.password, timeout=1.0
         )
 
     async def declare_queue(self, channel: Any, name: str, arguments: Mapping[str, Any]) -> Any:

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from itertools import count
+from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, Protocol
 
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
-from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.databases.declarations import Requirement
 from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQBrokers, close_connection
 from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
+from weaklink.systems.databases.rabbitmq.spellings import PERSISTENT, QUORUM_QUEUES
+from weaklink.systems.databases.tasks import Task, TaskContext, TaskFunction
 
 TOOLS = ("rabbitmqctl", "rabbitmq-queues", "rabbitmq-diagnostics", "rabbitmq-upgrade")
 AMQP_TIMEOUT_S = 45
@@ -24,149 +27,109 @@ AMQP_TIMEOUT_S = 45
 FILLER_BATCHES = 36
 FILLER_BATCH_SIZE = 250
 FILLER_BATCH_TIMEOUT_S = 8
+UNRELATED_QUEUE = "unrelated-queue"  # The name of a temporary queue continues with the target.
+REPLACED_QUEUE = "replace-replica"
 BACKLOG_QUEUE = "backlog"
 BACKLOG_ARGUMENTS = {"x-max-length-bytes": 16 << 20}  # The oldest messages are dropped.
 
-# `{queue}` is one of the workload's queues, and `{node}` the target.
-_COMMANDS = {
-    "drain": ["rabbitmq-upgrade drain"],
-    "rebalance": ["rabbitmq-queues rebalance all"],
-    "close-connections": ["rabbitmqctl close_all_connections maintenance"],
-    "force-gc": ["rabbitmqctl force_gc"],
-    "list-queues": ["rabbitmqctl list_queues name messages consumers memory"],
-    "reclaim-memory": ["rabbitmq-queues reclaim_quorum_memory {queue}"],
-    "force-checkpoint": ["rabbitmq-queues force_checkpoint"],
-    "policy": [
-        """rabbitmqctl set_policy --apply-to queues limit ^q '{{"max-length": 10000000}}'""",
-        "rabbitmqctl clear_policy limit",
-    ],
-    "operator-policy": [
-        """rabbitmqctl set_operator_policy limit ^q '{{"max-length-bytes": 2000000000}}'""",
-        "rabbitmqctl clear_operator_policy limit",
-    ],
-    "import-definitions": [
-        "rabbitmqctl export_definitions exported-{node}.json",
-        "rabbitmqctl import_definitions exported-{node}.json",
-    ],
-}
-_TEMPORARY_QUEUE_TASKS = ("unrelated-queue", "replace-replica")
+
+class RabbitMQCluster(RabbitMQBrokers, Protocol):
+    """What the tasks need from the system."""
+
+    async def run_tool(self, cluster: ClusterContext, node: NodeId, tool: str, *args: str) -> str:
+        """Run one of `TOOLS` for the broker `node`, and return its output."""
 
 
-def list_tasks(options: RabbitMQOptions, node_count: int) -> list[Task]:
-    """Return the tasks for a cluster with these options."""
-    queue_type = options.queue
-    quorum = "" if queue_type == "quorum" else "needs quorum queues"
-    return [
-        Task("drain", "Moves leaders and clients off the broker, and then revives it."),
-        Task("rebalance", "Spreads the queues' leaders over all brokers."),
-        Task("close-connections", "Closes the connections of the broker's clients."),
-        Task("force-gc", "Collects the garbage of all Erlang processes."),
-        Task("list-queues", "Asks every queue for its statistics."),
-        Task("reclaim-memory", "Flushes the write-ahead log to segments.", conflict=quorum),
-        Task(
-            "force-checkpoint",
-            "Makes every quorum queue take a checkpoint.",
-            since="4.1.1",
-            conflict=quorum,
-        ),
-        Task(
-            "policy",
-            "Sets and clears a policy with a length limit that is never reached.",
-            conflict="would replace the policy that mirrors" if queue_type == "mirrored" else "",
-        ),
-        Task("operator-policy", "Sets and clears an operator policy with such a limit."),
-        Task("import-definitions", "Exports the definitions, and imports them again."),
-        Task("unrelated-bindings", "Binds the workload's queues to an exchange, and deletes it."),
-        Task("unrelated-queue", "Declares, fills, purges and deletes another queue."),
-        Task(
-            "replace-replica",
-            "Removes the broker's replica of another queue, and adds it again.",
-            conflict=quorum or ("" if node_count > 2 else "needs three brokers"),
-        ),
-        Task(BULK_LOAD, "Passes 9,000 unchecked messages through one of the workload's queues."),
-        Task("grow-backlog", "Adds 4 MB to another queue, which keeps the last 16 MB."),
-        Task("purge-backlog", "Purges that queue."),
-    ]
+_Context = TaskContext[RabbitMQCluster]
 
 
-class RabbitMQTasks:
-    """Runs the tasks of `list_tasks`.
+async def run_commands(commands: Sequence[str], task: _Context) -> None:
+    """Run command lines for the target in order, each of which starts with one of `TOOLS`."""
+    for command in commands:
+        await task.database.run_tool(task.cluster, task.node, *shlex.split(command))
 
-    Args:
-        run_tool: Called as `run_tool(cluster, node, tool, *arguments)`.
-    """
 
-    def __init__(self, brokers: RabbitMQBrokers, run_tool: Callable[..., Awaitable[str]]) -> None:
-        self._brokers = brokers
-        self._run_tool = run_tool
-        self._turns = count()
+def _commands(*commands: str) -> TaskFunction[RabbitMQCluster]:
+    return partial(run_commands, commands)
 
-    async def run(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run a task on the broker `node`."""
-        rng = Random(next(self._turns))
-        if task in _COMMANDS:
-            queue = self._choose_queue(rng) if task == "reclaim-memory" else ""
-            commands = [command.format(queue=queue, node=node) for command in _COMMANDS[task]]
-            await self.run_commands(commands, node, cluster)
-            return
-        async with self._open_channel(cluster.addresses[node]) as channel:
-            if task == BULK_LOAD:
-                await _pass_fillers(channel, self._choose_queue(rng), rng)
-            elif task == "unrelated-bindings":
-                await self._bind_and_delete(channel, f"unrelated-{node}")
-            elif task in _TEMPORARY_QUEUE_TASKS:
-                queue = await self._brokers.declare_queue(channel, f"{task}-{node}", {})
-                await _publish(channel, queue.name, [rng.randbytes(1024) for _ in range(100)])
-                if task == "unrelated-queue":
-                    await queue.purge()
-            else:
-                queue = await self._brokers.declare_queue(channel, BACKLOG_QUEUE, BACKLOG_ARGUMENTS)
-                if task == "purge-backlog":
-                    await queue.purge()
-                else:
-                    await _publish(channel, queue.name, [rng.randbytes(16384) for _ in range(256)])
-        if task == "replace-replica":
-            member = (f"{task}-{node}", format_erlang_name(cluster.peers[node]))
-            await self._run_tool(cluster, node, "rabbitmq-queues", "delete_member", *member)
-            await self._run_tool(cluster, node, "rabbitmq-queues", "add_member", *member)
 
-    async def finish(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Revive a drained broker, or delete a task's temporary queue."""
-        if task == "drain":
-            await self._run_tool(cluster, node, "rabbitmq-upgrade", "revive")
-        elif task in _TEMPORARY_QUEUE_TASKS:
-            async with self._open_channel(cluster.addresses[node]) as channel:
-                await channel.queue_delete(f"{task}-{node}")
+@asynccontextmanager
+async def _open_channel(task: _Context) -> AsyncIterator[Any]:
+    connection = await task.database.connect(task.address)
+    try:
+        async with asyncio.timeout(AMQP_TIMEOUT_S):
+            yield await connection.channel(publisher_confirms=False)
+    finally:
+        await close_connection(connection)
 
-    async def run_commands(
-        self, commands: Sequence[str], node: NodeId, cluster: ClusterContext
-    ) -> None:
-        """Run command lines in order, each of which starts with one of `TOOLS`."""
-        for command in commands:
-            await self._run_tool(cluster, node, *shlex.split(command))
 
-    def _choose_queue(self, rng: Random) -> str:
-        if not self._brokers.workload_queues:
-            raise RuntimeError("no client has declared a queue yet")
-        return rng.choice(sorted(self._brokers.workload_queues))
+def _choose_queue(task: _Context) -> str:
+    if not task.database.workload_queues:
+        raise RuntimeError("no client has declared a queue yet")
+    return task.rng.choice(sorted(task.database.workload_queues))
 
-    async def _bind_and_delete(self, channel: Any, name: str) -> None:
-        exchange = await channel.declare_exchange(name, "topic", durable=True)
-        for queue_name in sorted(self._brokers.workload_queues):
+
+async def _reclaim_memory(task: _Context) -> None:
+    await run_commands([f"rabbitmq-queues reclaim_quorum_memory {_choose_queue(task)}"], task)
+
+
+async def _import_definitions(task: _Context) -> None:
+    file = f"exported-{task.node}.json"
+    commands = [f"rabbitmqctl export_definitions {file}", f"rabbitmqctl import_definitions {file}"]
+    await run_commands(commands, task)
+
+
+async def _bind_and_delete(task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        exchange = await channel.declare_exchange(f"unrelated-{task.node}", "topic", durable=True)
+        for queue_name in sorted(task.database.workload_queues):
             queue = await channel.get_queue(queue_name)
             await queue.bind(exchange, "kept.#")
             await queue.bind(exchange, "removed.#")
             await queue.unbind(exchange, "removed.#")
         await exchange.delete()
 
-    @asynccontextmanager
-    async def _open_channel(self, node: NodeAddress) -> AsyncIterator[Any]:
-        connection = await self._brokers.connect(node)
-        try:
-            async with asyncio.timeout(AMQP_TIMEOUT_S):
-                yield await connection.channel(publisher_confirms=False)
-        finally:
-            await close_connection(connection)
+
+async def _fill_and_purge(task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        queue = await _fill_temporary_queue(UNRELATED_QUEUE, task, channel)
+        await queue.purge()
+
+
+async def _replace_replica(task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        queue = await _fill_temporary_queue(REPLACED_QUEUE, task, channel)
+    member = f"{queue.name} {format_erlang_name(task.cluster.peers[task.node])}"
+    commands = [f"rabbitmq-queues delete_member {member}", f"rabbitmq-queues add_member {member}"]
+    await run_commands(commands, task)
+
+
+async def _fill_temporary_queue(prefix: str, task: _Context, channel: Any) -> Any:
+    queue = await task.database.declare_queue(channel, f"{prefix}-{task.node}", {})
+    await _publish(channel, queue.name, [task.rng.randbytes(1024) for _ in range(100)])
+    return queue
+
+
+async def _delete_temporary_queue(prefix: str, task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        await channel.queue_delete(f"{prefix}-{task.node}")
+
+
+async def _grow_backlog(task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        await task.database.declare_queue(channel, BACKLOG_QUEUE, BACKLOG_ARGUMENTS)
+        await _publish(channel, BACKLOG_QUEUE, [task.rng.randbytes(16384) for _ in range(256)])
+
+
+async def _purge_backlog(task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        queue = await task.database.declare_queue(channel, BACKLOG_QUEUE, BACKLOG_ARGUMENTS)
+        await queue.purge()
+
+
+async def _load_bulk(task: _Context) -> None:
+    async with _open_channel(task) as channel:
+        await _pass_fillers(channel, _choose_queue(task), task.rng)
 
 
 async def _pass_fillers(channel: Any, queue_name: str, rng: Random) -> None:
@@ -199,7 +162,7 @@ async def _publish(channel: Any, queue_name: str, bodies: Sequence[bytes]) -> No
 
     protocol = await channel.get_underlay_channel()
     for body in bodies:
-        properties = spec.Basic.Properties(delivery_mode=2, message_type=FILLER)
+        properties = spec.Basic.Properties(delivery_mode=PERSISTENT, message_type=FILLER)
         await protocol.basic_publish(
             body, routing_key=queue_name, properties=properties, wait=False
         )
@@ -209,3 +172,100 @@ async def _publish(channel: Any, queue_name: str, bodies: Sequence[bytes]) -> No
 def format_erlang_name(node: NodeAddress) -> str:
     """Return the name of a broker's Erlang node."""
     return f"{node.name}@{node.address}"
+
+
+_NO_MIRRORING = Requirement[RabbitMQOptions](
+    "would replace the policy that mirrors",
+    lambda deployment: deployment.options.queue != "mirrored",
+)
+_THREE_BROKERS = Requirement[RabbitMQOptions](
+    "needs three brokers", lambda deployment: deployment.nodes > 2
+)
+TASKS: tuple[Task[RabbitMQCluster], ...] = (
+    Task(
+        "drain",
+        "Moves leaders and clients off the broker, and then revives it.",
+        _commands("rabbitmq-upgrade drain"),
+        finish=_commands("rabbitmq-upgrade revive"),
+    ),
+    Task(
+        "rebalance",
+        "Spreads the queues' leaders over all brokers.",
+        _commands("rabbitmq-queues rebalance all"),
+    ),
+    Task(
+        "close-connections",
+        "Closes the connections of the broker's clients.",
+        _commands("rabbitmqctl close_all_connections maintenance"),
+    ),
+    Task(
+        "force-gc",
+        "Collects the garbage of all Erlang processes.",
+        _commands("rabbitmqctl force_gc"),
+    ),
+    Task(
+        "list-queues",
+        "Asks every queue for its statistics.",
+        _commands("rabbitmqctl list_queues name messages consumers memory"),
+    ),
+    Task(
+        "reclaim-memory",
+        "Flushes the write-ahead log to segments.",
+        _reclaim_memory,
+        needs=(QUORUM_QUEUES,),
+    ),
+    Task(
+        "force-checkpoint",
+        "Makes every quorum queue take a checkpoint.",
+        _commands("rabbitmq-queues force_checkpoint"),
+        since="4.1.1",
+        needs=(QUORUM_QUEUES,),
+    ),
+    Task(
+        "policy",
+        "Sets and clears a policy with a length limit that is never reached.",
+        _commands(
+            """rabbitmqctl set_policy --apply-to queues limit ^q '{"max-length": 10000000}'""",
+            "rabbitmqctl clear_policy limit",
+        ),
+        needs=(_NO_MIRRORING,),
+    ),
+    Task(
+        "operator-policy",
+        "Sets and clears an operator policy with such a limit.",
+        _commands(
+            """rabbitmqctl set_operator_policy limit ^q '{"max-length-bytes": 2000000000}'""",
+            "rabbitmqctl clear_operator_policy limit",
+        ),
+    ),
+    Task(
+        "import-definitions",
+        "Exports the definitions, and imports them again.",
+        _import_definitions,
+    ),
+    Task(
+        "unrelated-bindings",
+        "Binds the workload's queues to an exchange, and deletes it.",
+        _bind_and_delete,
+    ),
+    Task(
+        "unrelated-queue",
+        "Declares, fills, purges and deletes another queue.",
+        _fill_and_purge,
+        finish=partial(_delete_temporary_queue, UNRELATED_QUEUE),
+    ),
+    Task(
+        "replace-replica",
+        "Removes the broker's replica of another queue, and adds it again.",
+        _replace_replica,
+        finish=partial(_delete_temporary_queue, REPLACED_QUEUE),
+        needs=(QUORUM_QUEUES, _THREE_BROKERS),
+    ),
+    Task(
+        BULK_LOAD,
+        "Passes 9,000 unchecked messages through one of the workload's queues.",
+        _load_bulk,
+    ),
+    Task("grow-backlog", "Adds 4 MB to another queue, which keeps the last 16 MB.", _grow_backlog),
+    Task("purge-backlog", "Purges that queue.", _purge_backlog),
+)

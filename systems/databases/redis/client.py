@@ -34,6 +34,7 @@ from weaklink.harness.history.op import FAIL, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
 from weaklink.harness.interfaces.external_system import format_client_error
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.databases.redis import spellings as forms
 from weaklink.systems.databases.redis.connection import (
     Command,
     execute,
@@ -48,8 +49,7 @@ from weaklink.systems.databases.redis.requests import (
     encode_value,
     locate_key,
 )
-from weaklink.systems.databases.redis.spellings import STRING
-from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
+from weaklink.systems.databases.spellings import OperationSpellings, Spelling, SpellingChooser
 
 MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas.
 GET_PRIMARY_COMMAND = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)
@@ -97,7 +97,6 @@ _LIBRARY = f"""#!lua name=workload
 {_RUN_COMMANDS}
 redis.register_function('write', run_commands)
 redis.register_function{{function_name='read', callback=run_commands, flags={{'no-writes'}}}}"""
-_SCRIPT_REQUESTS = ("eval", "evalsha", "eval-in-multi", "long-script", "script-flags", "fcall")
 # A long script idles for about 0.2 ms, and one in 30 for about 20 ms.
 _IDLE_ITERATIONS = (*[30_000] * 29, 3_000_000)
 
@@ -298,20 +297,20 @@ class _RedisSession:
         self, op: Op, request: RedisRequest, spellings: OperationSpellings
     ) -> Any:
         """Run the commands atomically, and return their replies."""
-        forms: tuple[str, ...] = _SCRIPT_REQUESTS
+        possible: Sequence[Spelling[None]] = forms.SCRIPT_REQUESTS
         if not request.needs_script:
-            forms = ("plain", "multi", *forms)
+            possible = (forms.PLAIN, forms.MULTI, *possible)
         if is_read(op):
-            forms = (*forms, "watch-reads")
-        form = spellings.choose("request", among=forms)
+            possible = (*possible, forms.WATCH_READS)
+        form = spellings.choose(forms.REQUEST, among=possible)
 
-        if form == "watch-reads" and (replies := await self._read_while_watching(request)):
+        if form is forms.WATCH_READS and (replies := await self._read_while_watching(request)):
             return replies
         await self._select(request.database)
-        if form in _SCRIPT_REQUESTS:
-            iterations = spellings.rng.choice(_IDLE_ITERATIONS) if form == "long-script" else 0
+        if form in forms.SCRIPT_REQUESTS:
+            iterations = spellings.rng.choice(_IDLE_ITERATIONS) if form is forms.LONG_SCRIPT else 0
             return await self._run_script(form, _list_arguments(request, iterations), is_read(op))
-        if form == "plain" and len(request.commands) == 1 and op.f != "txn":
+        if form is forms.PLAIN and len(request.commands) == 1 and op.f != "txn":
             return [await self._execute(*request.commands[0])]
         return await self._run_transaction(request.commands)
 
@@ -323,21 +322,21 @@ class _RedisSession:
         replies = [await self._execute(*command) for command in request.commands]
         return None if await self._run_transaction([]) is None else replies
 
-    async def _run_script(self, form: str, arguments: Command, only_reads: bool) -> Any:
+    async def _run_script(self, form: Spelling[None], arguments: Command, only_reads: bool) -> Any:
         from redis.exceptions import NoScriptError, ResponseError
 
-        if form == "eval-in-multi":
+        if form is forms.EVAL_IN_MULTI:
             return await self._run_script_in_transaction(arguments)
-        if form == "script-flags" and only_reads:
+        if form is forms.SCRIPT_FLAGS and only_reads:
             return await self._execute("EVAL_RO", f"#!lua flags=no-writes\n{_SCRIPT}", *arguments)
-        if form == "script-flags":
+        if form is forms.SCRIPT_FLAGS:
             return await self._execute("EVAL", f"#!lua\n{_SCRIPT}", *arguments)
         try:
-            if form == "evalsha":
+            if form is forms.EVALSHA:
                 return await self._execute("EVALSHA", _SCRIPT_DIGEST, *arguments)
-            if form == "fcall" and only_reads:
+            if form is forms.FCALL and only_reads:
                 return await self._execute("FCALL_RO", "read", *arguments)
-            if form == "fcall":
+            if form is forms.FCALL:
                 return await self._execute("FCALL", "write", *arguments)
         except NoScriptError:
             pass  # EVAL adds the script to the cache.
@@ -372,16 +371,16 @@ class _RedisSession:
 
     async def _compare_and_set(self, op: Op, spellings: OperationSpellings) -> Op:
         location = locate_key(f"k{op.key}", spellings)
-        forms = ("cas-script", "watch", "set-ifeq") if location.type == STRING else ("watch",)
-        form = spellings.choose("cas", among=forms)
-        if form == "watch":
+        possible = forms.CAS.spellings if location.type == forms.STRING else [forms.CAS_WITH_WATCH]
+        form = spellings.choose(forms.CAS, among=possible)
+        if form is forms.CAS_WITH_WATCH:
             return await self._compare_and_set_with_watch(op, location, spellings)
 
         old, new = op.value
         old_text = b"" if old is None else encode_value(location, old, spellings)
         new_text = encode_value(location, new, spellings)
         await self._select(location.database)
-        if form == "set-ifeq":
+        if form is forms.CAS_WITH_IFEQ:
             condition = ("NX",) if old is None else ("IFEQ", old_text)
             observed = await self._execute("SET", location.key, new_text, *condition, "GET")
             was_set = observed == (None if old is None else old_text.decode())

@@ -18,24 +18,38 @@ from weaklink.harness.clients.stored_values import (
 )
 from weaklink.harness.history.op import Op
 from weaklink.systems.databases.redis.connection import Command
-from weaklink.systems.databases.redis.spellings import HASH, HASH_SET, TEMPLATES, ReplyDecoder
-from weaklink.systems.databases.spellings import OperationSpellings
+from weaklink.systems.databases.redis.spellings import (
+    AFTER_WRITE,
+    APPEND,
+    DATABASE,
+    DELETE,
+    HASH,
+    HASH_SET,
+    READ,
+    SET_TYPE,
+    SIZE,
+    VALUE_TYPE,
+    WRITE,
+    CommandTemplate,
+    ReplyDecoder,
+)
+from weaklink.systems.databases.spellings import OperationSpellings, Step
 
 # The script that runs a request replaces this prefix of an argument with the previous reply. No
 # JSON text starts with it.
 PREVIOUS_REPLY = b"$reply"
 AFTER_WRITE_RATIO = 0.25  # Some of those commands copy a whole collection.
 _STEPS = {
-    "read": "read",
-    "elements": "read",
-    "r": "read",
-    "write": "write",
-    "add": "write",
-    "w": "write",
-    "append": "append",
-    "delete": "delete",
-    "remove": "delete",
-    "d": "delete",
+    "read": READ,
+    "elements": READ,
+    "r": READ,
+    "write": WRITE,
+    "add": WRITE,
+    "w": WRITE,
+    "append": APPEND,
+    "delete": DELETE,
+    "remove": DELETE,
+    "d": DELETE,
 }
 _SET_OPERATIONS = ("add", "remove", "elements")
 _CONSTANTS = {"ttl": 10 * 365 * 86_400, "deadline": 4_102_444_800, "all": 100_000_000}
@@ -64,24 +78,19 @@ class KeyLocation(NamedTuple):
 
 def locate_key(name: str, spellings: OperationSpellings) -> KeyLocation:
     """Return the location of the key with this `KeyLocation.name`."""
-    data_type = spellings.choose_for_key("set-type" if name.startswith("s") else "value-type", name)
+    step = SET_TYPE if name.startswith("s") else VALUE_TYPE
+    data_type = spellings.choose_for_key(step, name).name
     key = f"h{name[:-1]}" if data_type == HASH else name
-    database = 0
-    if spellings.choose_for_key("database", key) == "other-databases":
-        database = 1 + crc32(key.encode()) % 3
+    databases = spellings.choose_for_key(DATABASE, key).payload
+    database = databases[crc32(key.encode()) % len(databases)]
     return KeyLocation(name, data_type, key, database)
 
 
 def encode_value(location: KeyLocation, value: Any, spellings: OperationSpellings) -> bytes:
     """Return a value as JSON, perhaps padded with spaces. Equal values of a key get equal texts."""
     text = json.encode(value)
-    size = spellings.choose_for_key("size", location.name)
-    digest = crc32(location.name.encode() + text)
-    if size == "medium-values" and digest % 4 == 0:
-        return text.ljust(100)
-    if size == "large-values" and digest % 32 == 0:
-        return text.ljust(300 if location.is_set else 40_000)
-    return text
+    pad = spellings.choose_for_key(SIZE, location.name).payload
+    return pad(text, crc32(location.name.encode() + text), location.is_set)
 
 
 class _Read(NamedTuple):
@@ -153,29 +162,27 @@ class RedisRequest:
 
     def _add_operation(self, f: str, location: KeyLocation, value: Any) -> None:
         step = _STEPS[f]
-        text = b"" if step == "read" else encode_value(location, value, self._spellings)
-        if step == "append":
+        text = b"" if step is READ else encode_value(location, value, self._spellings)
+        if step is APPEND:
             text = b"," + text
         self._add_step(step, location, text)
-        if step in ("write", "append") and self._spellings.rng.random() < AFTER_WRITE_RATIO:
-            self._add_step("after-write", location, text)
+        if step in (WRITE, APPEND) and self._spellings.rng.random() < AFTER_WRITE_RATIO:
+            self._add_step(AFTER_WRITE, location, text)
 
-    def _add_step(self, step: str, location: KeyLocation, text: bytes) -> None:
-        templates = {
-            template.name: template
-            for template in TEMPLATES[step]
-            if location.type in template.types
-        }
-        template = templates[self._spellings.choose(step, among=list(templates))]
+    def _add_step(self, step: Step[CommandTemplate], location: KeyLocation, text: bytes) -> None:
+        possible = [
+            spelling for spelling in step.spellings if location.type in spelling.payload.types
+        ]
+        template = self._spellings.choose(step, among=possible).payload
         placeholders = self._make_placeholders(location, text)
         for command in filter(None, template.commands.split("; ")):
             if command.startswith("<"):
-                self._add_step(command.strip("<>"), location, text)
+                self._add_step(_STEPS[command.strip("<>")], location, text)
                 continue
             words = command.split()
             self.keys.update(placeholders[word] for word in words if word in ("key", "temp"))
             self.commands.append([placeholders.get(word, word) for word in words])
-        if step == "read":
+        if step is READ:
             self._reads.append(_Read(len(self.commands) - 1, location, template.decode))
 
     def _make_placeholders(self, location: KeyLocation, text: bytes) -> dict[str, Any]:

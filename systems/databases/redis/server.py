@@ -18,9 +18,7 @@ import asyncio
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import count
-from random import Random
-from typing import Any
+from typing import Any, Self
 
 from msgspec import json
 from msgspec.structs import replace
@@ -58,7 +56,6 @@ from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.harness.interfaces.system import manager_names
 from weaklink.nemesis.actions import Role
-from weaklink.systems.databases.redis import tasks as redis_tasks
 from weaklink.systems.databases.redis.client import (
     MASTER_NAME,
     PlanCommandsClient,
@@ -75,14 +72,15 @@ from weaklink.systems.databases.redis.connection import (
 from weaklink.systems.databases.redis.dump import dump_server
 from weaklink.systems.databases.redis.guarantees import declare_redis
 from weaklink.systems.databases.redis.options import RedisOptions
-from weaklink.systems.databases.redis.spellings import list_spellings
-from weaklink.systems.databases.redis.tasks import POLL_INTERVAL_S, TaskContext
+from weaklink.systems.databases.redis.spellings import STEPS
+from weaklink.systems.databases.redis.tasks import POLL_INTERVAL_S, TASKS, run_statements
 from weaklink.systems.databases.server import (
     BuiltInDatabase,
     ServerPackage,
     format_section,
     make_settings,
 )
+from weaklink.systems.databases.tasks import TaskContext
 
 # The sections of a sentinel's directives, and of what only the command SENTINEL DEBUG can set.
 SENTINEL = "sentinel"
@@ -101,6 +99,8 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
     """
 
     name = "redis"
+    tasks = TASKS
+    steps = STEPS
     server_package = ServerPackage("redis-server")
     supports = frozenset({"read", "write", "cas", "delete", "add", "remove", "elements", "txn"})
     roles = frozenset({"leader", "follower", "manager"})
@@ -122,7 +122,6 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
     ) -> None:
         super().__init__(nodes, options)
         raise_errors(self._find_invalid_commands())
-        self._task_seeds = count()
         self._written_strings = WrittenStrings()
         if options.client:
             self.supports = frozenset(options.client.redis)
@@ -183,7 +182,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
 
     def url(self, node: NodeAddress) -> str:
         """Return the redis:// URL by which clients connect to `node`, with the password."""
-        return f"redis://:{self._password}@{node.endpoint('client')}/0"
+        return f"redis://:{self.password}@{node.endpoint('client')}/0"
 
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
@@ -192,7 +191,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         yield ServerSetting("bind", node.address, SettingReason.ADDRESS)
         yield ServerSetting("port", node.ports["client"], SettingReason.ADDRESS)
         yield ServerSetting("dir", f"{directory}/data", SettingReason.DIRECTORY)
-        yield ServerSetting("requirepass", self._password, SettingReason.CREDENTIALS)
+        yield ServerSetting("requirepass", self.password, SettingReason.CREDENTIALS)
         # For a node that has rejoined, `prepare_join` has recorded the primary at that time.
         primary = addresses[self.cluster_values.get(node.name, self.nodes[0])]
         primary_address = f"{primary.address} {primary.ports['client']}"
@@ -200,7 +199,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
             yield from self._sentinel_settings(node, primary_address)
             return
         if len(self.nodes) > 1:
-            yield ServerSetting("masterauth", self._password, SettingReason.CREDENTIALS)
+            yield ServerSetting("masterauth", self.password, SettingReason.CREDENTIALS)
             yield ServerSetting("replica-announce-ip", node.address, SettingReason.ADDRESS)
             yield ServerSetting(
                 "replica-announce-port", node.ports["client"], SettingReason.ADDRESS
@@ -225,7 +224,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         quorum = len(self.managers) // 2 + 1
         addresses = {f"monitor {MASTER_NAME}": f"{primary} {quorum}", "announce-ip": node.address}
         yield from make_settings(SettingReason.ADDRESS, addresses, SENTINEL)
-        passwords = dict.fromkeys((f"auth-pass {MASTER_NAME}", "sentinel-pass"), self._password)
+        passwords = dict.fromkeys((f"auth-pass {MASTER_NAME}", "sentinel-pass"), self.password)
         yield from make_settings(SettingReason.CREDENTIALS, passwords, SENTINEL)
         for option, name, stock in (
             ("down_after", "down-after-milliseconds", 30_000),
@@ -300,7 +299,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         """Return all data of a server, or None for a sentinel."""
         if node.name in self.managers:
             return None
-        async with connect(node, self._password) as connection:
+        async with connect(node, self.password) as connection:
             return await dump_server(connection)
 
     async def transfer_leadership(self, node: NodeId, cluster: ClusterContext) -> None:
@@ -310,28 +309,13 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
                 break
         await self._query_node(cluster.addresses[sentinel], "SENTINEL", "FAILOVER", MASTER_NAME)
 
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        return [
-            *(() if self.options.client else list_spellings(self.name)),
-            *redis_tasks.list_tasks(self.name, self.options, len(self.nodes)),
-        ]
+    def describe_spellings(self) -> Sequence[Feature]:
+        """Return the spellings, unless the plan's own commands replace the built-in ones."""
+        return () if self.options.client else super().describe_spellings()
 
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run a task on `node`, or on the primary or a replica if it needs one."""
-        await redis_tasks.run_task(task, self._make_task_context(node, cluster))
-
-    async def run_statements(
-        self, statements: Sequence[str], node: NodeId, cluster: ClusterContext
-    ) -> None:
-        """Run commands on `node`, or on the primary if `node` rejects a write."""
-        await redis_tasks.run_statements(statements, self._make_task_context(node, cluster))
-
-    def _make_task_context(self, node: NodeId, cluster: ClusterContext) -> TaskContext:
-        """Return the context of a task. A server takes the place of a sentinel as its target."""
-        names = dict.fromkeys((node, cluster.leader, *self.nodes))
-        servers = [cluster.addresses[name] for name in names if name in self.nodes]
-        return TaskContext(self._password, servers, Random(next(self._task_seeds)))
+    async def run_statements(self, statements: Sequence[str], task: TaskContext[Self]) -> None:
+        """Run commands on the target, or on the primary if the target rejects a write."""
+        await run_statements(statements, task)
 
     def _find_invalid_commands(self) -> Iterator[OptionError]:
         if self.options.client:
@@ -422,7 +406,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         return parse_info(await self._query_node(node, "INFO", section))
 
     async def _query_node(self, node: NodeAddress, *args: Any) -> Any:
-        return await execute_once(node, self._password, *args)
+        return await execute_once(node, self.password, *args)
 
     async def open_client(
         self,
@@ -437,12 +421,12 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         finder = None if pinned or not self.managers else self._make_finder(node, addresses)
         if self.options.client:
             factory = RedisClientFactory(
-                self.options.client.redis, password=self._password, declarations=self.options.client
+                self.options.client.redis, password=self.password, declarations=self.options.client
             )
             client = PlanCommandsClient(factory, addresses[node], finder)
             return ClassifyingClient(client, factory.read_operations, self._written_strings)
         return RedisSentinelClient(
-            self._password, addresses[node], self.spellings, finder, self.options.wait
+            self.password, addresses[node], self.spellings, finder, self.options.wait
         )
 
     def _make_finder(self, node: NodeId, addresses: NodeAddresses) -> PrimaryFinder:
@@ -454,7 +438,7 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
             for peer in addresses.values()
             for address in ("127.0.0.1", peer.address, peer.to_advertised().address)
         }
-        return PrimaryFinder(self._password, [addresses[name] for name in order], nodes)
+        return PrimaryFinder(self.password, [addresses[name] for name in order], nodes)
 
 
 class ValkeySystem(RedisSystem):

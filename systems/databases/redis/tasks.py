@@ -9,23 +9,16 @@ from __future__ import annotations
 import asyncio
 import shlex
 from base64 import b64encode
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Iterable,
-    Iterator,
-    Mapping,
-    Sequence,
-)
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from itertools import chain
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any
 
-from weaklink.harness.interfaces.features import BULK_LOAD, Task
+from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.databases.declarations import Requirement
 from weaklink.systems.databases.redis.connection import (
     Command,
     RedisAdminError,
@@ -36,7 +29,9 @@ from weaklink.systems.databases.redis.connection import (
 )
 from weaklink.systems.databases.redis.dump import BULK_PREFIX
 from weaklink.systems.databases.redis.options import RedisOptions
-from weaklink.systems.databases.redis.spellings import ALWAYS, FIELD_EXPIRY, REDIS_7, Since
+from weaklink.systems.databases.redis.spellings import FIELD_EXPIRY, REDIS_7, by_server
+from weaklink.systems.databases.server import BuiltInDatabase
+from weaklink.systems.databases.tasks import Task, TaskContext
 
 POLL_INTERVAL_S = 0.1
 _ROLE_TIMEOUT_S = 3.0
@@ -44,50 +39,50 @@ _CLIENT_NAME = "task"
 # The errors with which a server rejects a command while a script or a child process is running.
 _BUSY_ERRORS = ("is busy running a script", "already in progress", "Another child process")
 
+_Context = TaskContext[BuiltInDatabase[RedisOptions]]
 
-class TaskContext:
-    """The connections and the random choices of one run of a task.
 
-    Args:
-        password: The password of the servers.
-        servers: All servers. The first is the target, and the others are in the order in which to
-            look for the primary.
-        rng: The source of the task's choices and data.
-    """
+def _list_servers(task: _Context) -> list[NodeAddress]:
+    """Return all servers: the target first, and then in the order in which to seek the primary."""
+    servers = task.database.nodes
+    names = dict.fromkeys((task.node, task.cluster.leader, *servers))
+    return [task.cluster.addresses[name] for name in names if name in servers]
 
-    def __init__(self, password: str, servers: Sequence[NodeAddress], rng: Random) -> None:
-        self._password = password
-        self._servers = servers
-        self.target = servers[0]
-        self.rng = rng
 
-    @asynccontextmanager
-    async def connect(self, server: NodeAddress) -> AsyncIterator[Any]:
-        """Open a connection with a name, by which the task `kill-clients` spares it."""
-        async with connect(server, self._password) as connection:
-            await _execute_when_idle(connection, "CLIENT", "SETNAME", _CLIENT_NAME)
-            yield connection
+def _get_target(task: _Context) -> NodeAddress:
+    """Return the task's target, or a server in place of a sentinel."""
+    return _list_servers(task)[0]
 
-    async def run(self, server: NodeAddress, commands: Iterable[Command]) -> list[Any]:
-        """Run commands in order on one connection; return the replies, or raise the first error."""
-        async with self.connect(server) as connection:
-            return await _execute_all(connection, commands)
 
-    async def find_server(self, role: str) -> NodeAddress:
-        """Return the first server that responds with the role "master" or "slave"."""
-        from redis.exceptions import RedisError
+@asynccontextmanager
+async def _connect(task: _Context, server: NodeAddress) -> AsyncIterator[Any]:
+    """Open a connection with a name, by which the task `kill-clients` spares it."""
+    async with connect(server, task.database.password) as connection:
+        await _execute_when_idle(connection, "CLIENT", "SETNAME", _CLIENT_NAME)
+        yield connection
 
-        for server in self._servers:
-            with suppress(RedisError, OSError):  # OSError includes TimeoutError.
-                async with asyncio.timeout(_ROLE_TIMEOUT_S):
-                    (reply,) = await self.run(server, [["ROLE"]])
-                if reply[0] == role:
-                    return server
-        raise RedisAdminError(f"no server responded with the role {role}")
 
-    async def run_on_primary(self, commands: Iterable[Command]) -> list[Any]:
-        """Run commands on the primary, like `run`."""
-        return await self.run(await self.find_server("master"), commands)
+async def _send(task: _Context, server: NodeAddress, commands: Iterable[Command]) -> list[Any]:
+    """Run commands in order on one connection; return the replies, or raise the first error."""
+    async with _connect(task, server) as connection:
+        return await _execute_all(connection, commands)
+
+
+async def _send_to_primary(task: _Context, commands: Iterable[Command]) -> list[Any]:
+    return await _send(task, await _find_server(task, "master"), commands)
+
+
+async def _find_server(task: _Context, role: str) -> NodeAddress:
+    """Return the first server that responds with the role "master" or "slave"."""
+    from redis.exceptions import RedisError
+
+    for server in _list_servers(task):
+        with suppress(RedisError, OSError):  # OSError includes TimeoutError.
+            async with asyncio.timeout(_ROLE_TIMEOUT_S):
+                (reply,) = await _send(task, server, [["ROLE"]])
+            if reply[0] == role:
+                return server
+    raise RedisAdminError(f"no server responded with the role {role}")
 
 
 async def _execute_when_idle(connection: Any, *args: Any) -> Any:
@@ -114,15 +109,15 @@ async def _execute_all(connection: Any, commands: Iterable[Command]) -> list[Any
     return replies
 
 
-async def run_statements(statements: Sequence[str], context: TaskContext) -> None:
+async def run_statements(statements: Sequence[str], task: _Context) -> None:
     """Run commands on the target. If it is a replica and rejects one, run all on the primary."""
     from redis.exceptions import ReadOnlyError
 
     commands = [shlex.split(statement) for statement in statements]
     try:
-        await context.run(context.target, commands)
+        await _send(task, _get_target(task), commands)
     except ReadOnlyError:
-        await context.run_on_primary(commands)
+        await _send_to_primary(task, commands)
 
 
 def _parse_commands(text: str, rng: Random) -> list[Command]:
@@ -131,19 +126,19 @@ def _parse_commands(text: str, rng: Random) -> list[Command]:
     return [[word.replace("\\n", "\n") for word in shlex.split(line)] for line in lines]
 
 
-async def _run_on_target(text: str, context: TaskContext) -> None:
-    await context.run(context.target, _parse_commands(text, context.rng))
+async def _run_on_target(text: str, task: _Context) -> None:
+    await _send(task, _get_target(task), _parse_commands(text, task.rng))
 
 
-async def _run_on_primary(text: str, context: TaskContext) -> None:
-    await context.run_on_primary(_parse_commands(text, context.rng))
+async def _run_on_primary(text: str, task: _Context) -> None:
+    await _send_to_primary(task, _parse_commands(text, task.rng))
 
 
 async def _run_child_process(
-    command: str, pending_fields: Sequence[str], status_field: str, context: TaskContext
+    command: str, pending_fields: Sequence[str], status_field: str, task: _Context
 ) -> None:
     """Start a snapshot or a rewrite, and wait until these fields of INFO say that it succeeded."""
-    async with context.connect(context.target) as connection:
+    async with _connect(task, _get_target(task)) as connection:
         await _execute_when_idle(connection, command)
         while True:
             state = parse_info(await _execute_when_idle(connection, "INFO", "persistence"))
@@ -154,41 +149,41 @@ async def _run_child_process(
         raise RedisAdminError(f"{command} failed")
 
 
-async def _cancel_snapshot(context: TaskContext) -> None:
+async def _cancel_snapshot(task: _Context) -> None:
     from redis.exceptions import ResponseError
 
     try:
-        await _run_on_target("BGSAVE\nBGSAVE CANCEL", context)
+        await _run_on_target("BGSAVE\nBGSAVE CANCEL", task)
     except ResponseError as error:
         if "not in progress" not in str(error):  # A small snapshot may have finished.
             raise
 
 
-async def _reconfigure(choices: Mapping[str, Sequence[Any]], context: TaskContext) -> None:
+async def _reconfigure(choices: Mapping[str, Sequence[Any]], task: _Context) -> None:
     commands = [
-        ("CONFIG", "SET", name, context.rng.choice(values)) for name, values in choices.items()
+        ("CONFIG", "SET", name, task.rng.choice(values)) for name, values in choices.items()
     ]
-    await context.run(context.target, commands)
+    await _send(task, _get_target(task), commands)
 
 
-async def _restart_aof(context: TaskContext) -> None:
+async def _restart_aof(task: _Context) -> None:
     # A primary would lose acknowledged writes in a crash before the new file is complete.
-    replica = await context.find_server("slave")
-    ((_, enabled),) = await context.run(replica, [("CONFIG", "GET", "appendonly")])
+    replica = await _find_server(task, "slave")
+    ((_, enabled),) = await _send(task, replica, [("CONFIG", "GET", "appendonly")])
     commands = [("CONFIG", "SET", "appendonly", value) for value in ("no", enabled)]
-    await context.run(replica, [["MULTI"], *commands, ["EXEC"]])
+    await _send(task, replica, [["MULTI"], *commands, ["EXEC"]])
 
 
-async def _force_full_sync(context: TaskContext) -> None:
+async def _force_full_sync(task: _Context) -> None:
     # A promotion gives the replica a new replication ID, which the primary does not know.
-    async with context.connect(await context.find_server("slave")) as connection:
+    async with _connect(task, await _find_server(task, "slave")) as connection:
         _, host, port, *_ = await _execute_when_idle(connection, "ROLE")
         commands = [("REPLICAOF", "NO", "ONE"), ("REPLICAOF", host, port)]
         await _execute_all(connection, [["MULTI"], *commands, ["EXEC"]])
 
 
-async def _kill_clients(context: TaskContext) -> None:
-    async with context.connect(context.target) as connection:
+async def _kill_clients(task: _Context) -> None:
+    async with _connect(task, _get_target(task)) as connection:
         clients = await _execute_when_idle(connection, "CLIENT", "LIST", "TYPE", "normal")
         for line in clients.splitlines():
             client = dict(field.split("=", 1) for field in line.split())
@@ -197,34 +192,34 @@ async def _kill_clients(context: TaskContext) -> None:
                 await _execute_when_idle(connection, "CLIENT", "KILL", "ID", client["id"])
 
 
-async def _observe_commands(context: TaskContext) -> None:
+async def _observe_commands(task: _Context) -> None:
     async with AsyncExitStack() as stack:
         for text in _OBSERVERS:
-            connection = await stack.enter_async_context(context.connect(context.target))
-            await _execute_all(connection, _parse_commands(text, context.rng))
+            connection = await stack.enter_async_context(_connect(task, _get_target(task)))
+            await _execute_all(connection, _parse_commands(text, task.rng))
         await asyncio.sleep(0.5)
 
 
-async def _serve_blocked_clients(context: TaskContext) -> None:
-    primary = await context.find_server("master")
-    await context.run(primary, _parse_commands(_BEFORE_BLOCKING, context.rng))
+async def _serve_blocked_clients(task: _Context) -> None:
+    primary = await _find_server(task, "master")
+    await _send(task, primary, _parse_commands(_BEFORE_BLOCKING, task.rng))
 
     async def unblock() -> None:
         await asyncio.sleep(POLL_INTERVAL_S)
-        await context.run(primary, _parse_commands(_UNBLOCKING_COMMANDS, context.rng))
+        await _send(task, primary, _parse_commands(_UNBLOCKING_COMMANDS, task.rng))
 
-    commands = _parse_commands(_BLOCKING_COMMANDS, context.rng)
-    clients = [context.run(primary, [command]) for command in commands]
+    commands = _parse_commands(_BLOCKING_COMMANDS, task.rng)
+    clients = [_send(task, primary, [command]) for command in commands]
     if error := find_error(await asyncio.gather(*clients, unblock(), return_exceptions=True)):
         raise error
 
 
-async def _reload_keys(context: TaskContext) -> None:
-    async with context.connect(await context.find_server("master")) as connection:
+async def _reload_keys(task: _Context) -> None:
+    async with _connect(task, await _find_server(task, "master")) as connection:
         for database in range(4):
             await _execute_when_idle(connection, "SELECT", database)
             keys = sorted(await _execute_when_idle(connection, "KEYS", "[^b]*"))  # No bulk data.
-            for key in context.rng.sample(keys, min(len(keys), 50)):
+            for key in task.rng.sample(keys, min(len(keys), 50)):
                 await _execute_when_idle(connection, "EVAL", _RELOAD_SCRIPT, 1, key)
 
 
@@ -251,14 +246,14 @@ def _make_bulk_commands(rng: Random) -> Iterator[Command]:
             yield (name, key, *arguments)
 
 
-async def _load_bulk_data(context: TaskContext) -> None:
-    await context.run_on_primary(_make_bulk_commands(context.rng))
+async def _load_bulk_data(task: _Context) -> None:
+    await _send_to_primary(task, _make_bulk_commands(task.rng))
 
 
-async def _delete_bulk_data(context: TaskContext) -> None:
-    async with context.connect(await context.find_server("master")) as connection:
+async def _delete_bulk_data(task: _Context) -> None:
+    async with _connect(task, await _find_server(task, "master")) as connection:
         if keys := await _execute_when_idle(connection, "KEYS", f"{BULK_PREFIX}*"):
-            await _execute_when_idle(connection, context.rng.choice(("DEL", "UNLINK")), *keys)
+            await _execute_when_idle(connection, task.rng.choice(("DEL", "UNLINK")), *keys)
 
 
 _RELOAD_SCRIPT = """local payload = redis.call('DUMP', KEYS[1])
@@ -411,18 +406,20 @@ INFO everything
 """
 
 
-class _TaskDefinition(NamedTuple):
-    description: str
-    run: Callable[[TaskContext], Awaitable[None]]
-    since: Since = ALWAYS
-
-
-_TASKS = {
-    "snapshot": _TaskDefinition(
+_REPLICA = Requirement[RedisOptions]("needs a replica", lambda deployment: deployment.nodes > 1)
+# A failover could make a task's replica the primary while it runs.
+_FIXED_PRIMARY = Requirement[RedisOptions](
+    "needs a `down_after` of over 10 minutes, which rules out a failover",
+    lambda deployment: not deployment.options.can_fail_over,
+)
+TASKS: tuple[Task[BuiltInDatabase[RedisOptions]], ...] = (
+    Task(
+        "snapshot",
         "`BGSAVE`.",
         partial(_run_child_process, "BGSAVE", ["rdb_bgsave_in_progress"], "rdb_last_bgsave_status"),
     ),
-    "compact": _TaskDefinition(
+    Task(
+        "compact",
         "`BGREWRITEAOF`.",
         partial(
             _run_child_process,
@@ -431,117 +428,120 @@ _TASKS = {
             "aof_last_bgrewrite_status",
         ),
     ),
-    "save": _TaskDefinition("`SAVE`, which blocks the server.", partial(_run_on_target, "SAVE")),
-    "cancel-snapshot": _TaskDefinition(
-        "`BGSAVE`, and then `BGSAVE CANCEL`.", _cancel_snapshot, Since(None, "8.1")
+    Task("save", "`SAVE`, which blocks the server.", partial(_run_on_target, "SAVE")),
+    Task(
+        "cancel-snapshot",
+        "`BGSAVE`, and then `BGSAVE CANCEL`.",
+        _cancel_snapshot,
+        since=by_server(None, "8.1"),
     ),
-    BULK_LOAD: _TaskDefinition("Replaces 12 MB of strings and collections.", _load_bulk_data),
-    "bulk-delete": _TaskDefinition("Deletes them, with `DEL` or `UNLINK`.", _delete_bulk_data),
-    "reload-keys": _TaskDefinition(
+    Task(BULK_LOAD, "Replaces 12 MB of strings and collections.", _load_bulk_data),
+    Task("bulk-delete", "Deletes them, with `DEL` or `UNLINK`.", _delete_bulk_data),
+    Task(
+        "reload-keys",
         "Replaces up to 50 keys in each database by their own `DUMP`, each in a script.",
         _reload_keys,
     ),
-    "configure-persistence": _TaskDefinition(
+    Task(
+        "configure-persistence",
         "`CONFIG SET` of the files' formats, and of when to rewrite them.",
         partial(_reconfigure, _PERSISTENCE_SETTINGS),
     ),
-    "configure-memory": _TaskDefinition(
+    Task(
+        "configure-memory",
         "`CONFIG SET` of the limits of compact encodings, and of lazy freeing.",
         partial(_reconfigure, _MEMORY_SETTINGS),
     ),
-    "configure-replication": _TaskDefinition(
+    Task(
+        "configure-replication",
         "`CONFIG SET` of the backlog's size, and of diskless synchronization.",
         partial(_reconfigure, _REPLICATION_SETTINGS),
+        needs=(_REPLICA,),
     ),
-    "rewrite-config": _TaskDefinition(
-        "`CONFIG REWRITE`.", partial(_run_on_target, "CONFIG REWRITE")
+    Task("rewrite-config", "`CONFIG REWRITE`.", partial(_run_on_target, "CONFIG REWRITE")),
+    Task(
+        "restart-aof",
+        "Turns a replica's append-only file off and on again.",
+        _restart_aof,
+        needs=(_REPLICA, _FIXED_PRIMARY),
     ),
-    "restart-aof": _TaskDefinition(
-        "Turns a replica's append-only file off and on again.", _restart_aof
-    ),
-    "full-sync": _TaskDefinition(
+    Task(
+        "full-sync",
         "Makes a replica load a new snapshot, by `REPLICAOF NO ONE` and back in one transaction.",
         _force_full_sync,
+        needs=(_REPLICA, _FIXED_PRIMARY),
     ),
-    "kill-replica-links": _TaskDefinition(
+    Task(
+        "kill-replica-links",
         "`CLIENT KILL` of the connections to replicas and to the primary.",
         partial(_run_on_target, "CLIENT KILL TYPE replica\nCLIENT KILL TYPE master"),
+        needs=(_REPLICA,),
     ),
-    "kill-clients": _TaskDefinition(
+    Task(
+        "kill-clients",
         "`CLIENT KILL` of the clients that have been connected for about two seconds.",
         _kill_clients,
     ),
-    "pause-writes": _TaskDefinition(
-        "`CLIENT PAUSE 200 WRITE`.", partial(_run_on_target, "CLIENT PAUSE 200 WRITE")
+    Task(
+        "pause-writes",
+        "`CLIENT PAUSE 200 WRITE`.",
+        partial(_run_on_target, "CLIENT PAUSE 200 WRITE"),
     ),
-    "pause-clients": _TaskDefinition(
-        "`CLIENT PAUSE 200 ALL`.", partial(_run_on_target, "CLIENT PAUSE 200 ALL")
+    Task(
+        "pause-clients", "`CLIENT PAUSE 200 ALL`.", partial(_run_on_target, "CLIENT PAUSE 200 ALL")
     ),
-    "blocking-clients": _TaskDefinition(
+    Task(
+        "blocking-clients",
         "Blocks clients on lists, a sorted set and a stream, and then serves them.",
         _serve_blocked_clients,
     ),
-    "observe-commands": _TaskDefinition(
+    Task(
+        "observe-commands",
         "`MONITOR`, keyspace notifications and client tracking, for half a second.",
         _observe_commands,
     ),
-    "slow-script": _TaskDefinition(
+    Task(
+        "slow-script",
         "A script that computes for about 100 ms between two writes.",
         partial(_run_on_primary, _SLOW_SCRIPT),
     ),
-    "flush-scripts": _TaskDefinition(
-        "`SCRIPT FLUSH ASYNC`.", partial(_run_on_target, "SCRIPT FLUSH ASYNC")
-    ),
-    "load-functions": _TaskDefinition(
+    Task("flush-scripts", "`SCRIPT FLUSH ASYNC`.", partial(_run_on_target, "SCRIPT FLUSH ASYNC")),
+    Task(
+        "load-functions",
         "Loads, replaces and deletes libraries of functions.",
         partial(_run_on_primary, _LOAD_FUNCTIONS),
-        REDIS_7,
+        since=REDIS_7,
     ),
-    "swap-databases": _TaskDefinition(
+    Task(
+        "swap-databases",
         "Writes to two other logical databases, and swaps them.",
         partial(_run_on_primary, _SWAP_DATABASES),
     ),
-    "flush-databases": _TaskDefinition(
-        "`FLUSHDB` of those databases.", partial(_run_on_primary, _FLUSH_DATABASES)
+    Task(
+        "flush-databases",
+        "`FLUSHDB` of those databases.",
+        partial(_run_on_primary, _FLUSH_DATABASES),
     ),
-    "expire-keys": _TaskDefinition(
-        "Writes and uses keys that expire within 200 ms.", partial(_run_on_primary, _EXPIRE_KEYS)
+    Task(
+        "expire-keys",
+        "Writes and uses keys that expire within 200 ms.",
+        partial(_run_on_primary, _EXPIRE_KEYS),
     ),
-    "expire-fields": _TaskDefinition(
+    Task(
+        "expire-fields",
         "Writes and uses fields of hashes that expire.",
         partial(_run_on_primary, _EXPIRE_FIELDS),
-        FIELD_EXPIRY,
+        since=FIELD_EXPIRY,
     ),
-    "consume-stream": _TaskDefinition(
+    Task(
+        "consume-stream",
         "Reads, claims and acknowledges the entries of a capped stream in a consumer group.",
         partial(_run_on_primary, _CONSUME_STREAM),
     ),
-    "other-commands": _TaskDefinition(
+    Task(
+        "other-commands",
         "`SPOP`, floating-point numbers, HyperLogLogs, bitmaps, geospatial indexes and `SORT`.",
         partial(_run_on_primary, _OTHER_COMMANDS),
     ),
-    "scan-keys": _TaskDefinition(
-        "`SCAN`, `RANDOMKEY` and statistics.", partial(_run_on_target, _SCAN_KEYS)
-    ),
-}
-_REPLICATION_TASKS = ("configure-replication", "restart-aof", "full-sync", "kill-replica-links")
-# A failover could make their replica the primary while they run.
-_FIXED_PRIMARY_TASKS = ("restart-aof", "full-sync")
-
-
-def list_tasks(server: str, options: RedisOptions, servers: int) -> Iterator[Task]:
-    """Yield the tasks that some version of "redis" or "valkey" has, for a number of servers."""
-    for name, task in _TASKS.items():
-        conflict = ""
-        if name in _REPLICATION_TASKS and servers == 1:
-            conflict = "needs a replica"
-        elif name in _FIXED_PRIMARY_TASKS and options.can_fail_over:
-            conflict = "needs a `down_after` of over 10 minutes, which rules out a failover"
-        version = task.since.get_version(server)
-        if version is not None:
-            yield Task(name, task.description, since=version, conflict=conflict)
-
-
-async def run_task(name: str, context: TaskContext) -> None:
-    """Run one of the tasks from `list_tasks`."""
-    await _TASKS[name].run(context)
+    Task("scan-keys", "`SCAN`, `RANDOMKEY` and statistics.", partial(_run_on_target, _SCAN_KEYS)),
+)

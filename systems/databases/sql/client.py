@@ -56,18 +56,24 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.external_settings import ClientLibrary
 from weaklink.harness.interfaces.external_system import ExternalClient
 from weaklink.harness.interfaces.node_address import NodeAddress
-from weaklink.systems.databases.spellings import SpellingChooser, find_invalid_spellings
+from weaklink.systems.databases.declarations import Deployment
+from weaklink.systems.databases.spellings import (
+    SpellingChooser,
+    describe_spellings,
+    find_invalid_spellings,
+)
 from weaklink.systems.databases.sql.mysql import client as mysql
+from weaklink.systems.databases.sql.mysql.spellings import MYSQL_DIALECT
 from weaklink.systems.databases.sql.operations import (
     BuiltInSql,
     SqlConnector,
     get_checked_level,
     list_sql_operations,
-    list_sql_spellings,
     set_isolation,
 )
 from weaklink.systems.databases.sql.options import SqlIsolation
 from weaklink.systems.databases.sql.postgres import client as postgres
+from weaklink.systems.databases.sql.postgres.spellings import POSTGRES_DIALECT
 from weaklink.systems.databases.sql.session import (
     SqlClient,
     SqlColumn,
@@ -79,7 +85,7 @@ from weaklink.systems.databases.sql.session import (
     find_verb,
     make_setup_error,
 )
-from weaklink.systems.databases.sql.spellings import MYSQL_DIALECT, POSTGRES_DIALECT, SqlDialect
+from weaklink.systems.databases.sql.spellings import SqlDialect
 
 # Statements that must affect a row. INSERT is not one of them, because it may skip an existing row
 # that the next statement then updates.
@@ -232,8 +238,8 @@ class SqlClientOptions(Options):
             expected = "postgresql://USER:PASSWORD@{address}:{client}/DATABASE or mysql://..."
             yield OptionError(("url",), f"expected {expected}, got {self.url!r}")
             return
-        features = list_sql_spellings(self.get_dialect(), self.isolation)
-        yield from find_invalid_spellings(features, self.spellings, None)
+        features = describe_spellings(self.get_dialect().steps, Deployment(options=self))
+        yield from find_invalid_spellings(features, self.spellings)
         if self.statements:
             defaults = SqlClientOptions(url=self.url)
             for name in ("spellings", "statement_pause"):
@@ -283,8 +289,8 @@ class SqlClientFactory:
             options.statements, declarations
         )
         if not options.statements:
-            features = list_sql_spellings(self._dialect, options.isolation)
-            chooser = SpellingChooser(features, options.spellings)
+            deployment = Deployment(options=options)
+            chooser = SpellingChooser(self._dialect.steps, options.spellings, deployment)
             self._operations = BuiltInSql(
                 self._dialect, chooser, options.statement_pause, declarations
             )
@@ -298,8 +304,7 @@ class SqlClientFactory:
         """The checker's level for the clients' transactions, or "" if the server chooses it."""
         if self._isolation is None:
             return ""
-        is_postgres = self._dialect is POSTGRES_DIALECT
-        return get_checked_level(self._isolation, has_snapshot_isolation=is_postgres)
+        return get_checked_level(self._isolation, has_snapshot_isolation=self._dialect.is_postgres)
 
     async def check_login(self, node: NodeAddress) -> None:
         """Check that `node` accepts a login. A server can open its port before it is ready.

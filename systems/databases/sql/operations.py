@@ -23,7 +23,6 @@ from itertools import count
 from typing import Any
 
 from msgspec import Struct, json
-from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.clients.declarations import NO_DECLARATIONS, OutcomeDeclarations
@@ -35,8 +34,8 @@ from weaklink.harness.clients.stored_values import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
-from weaklink.systems.databases.sql import spellings as steps
+from weaklink.systems.databases.spellings import OperationSpellings, Spelling, SpellingChooser, Step
+from weaklink.systems.databases.sql import spellings as forms
 from weaklink.systems.databases.sql.options import SqlIsolation
 from weaklink.systems.databases.sql.session import (
     SqlClient,
@@ -44,13 +43,7 @@ from weaklink.systems.databases.sql.session import (
     SqlSession,
     SqlStatementError,
 )
-from weaklink.systems.databases.sql.spellings import (
-    INSERT,
-    POSTGRES_DIALECT,
-    TWO_PHASE,
-    SqlDialect,
-    SqlSpelling,
-)
+from weaklink.systems.databases.sql.spellings import INSERT, SqlDialect, TwoPhaseStatements
 
 SqlConnector = Callable[[], Awaitable[SqlSession]]
 
@@ -65,24 +58,13 @@ _TRANSACTION_PREFIX = "weaklink-"
 _PARAMETER = re.compile(r"%\((\w+)\)s")
 
 
-def list_sql_spellings(dialect: SqlDialect, isolation: SqlIsolation | None) -> list[SqlSpelling]:
-    """Return the spellings of a dialect, with a conflict for each that the level rules out."""
-    conflict = "needs read committed or a stronger `isolation`"
-    return [
-        replace(spelling, conflict=conflict)
-        if spelling.shows_intermediate_state and isolation == "read uncommitted"
-        else spelling
-        for spelling in dialect.spellings
-    ]
-
-
 def list_sql_operations(dialect: SqlDialect, isolation: SqlIsolation | None) -> frozenset[str]:
     """Return the built-in operations whose keys a server isolates at this level.
 
     PostgreSQL's repeatable read isolates rows, and a key that is deleted and inserted again is
     another row. The insert does not conflict with the delete, and its transaction sees both rows.
     """
-    if dialect is POSTGRES_DIALECT and isolation == "repeatable read":
+    if dialect.is_postgres and isolation == "repeatable read":
         return BUILT_IN_SQL_OPERATIONS - {"delete"}
     return BUILT_IN_SQL_OPERATIONS
 
@@ -124,7 +106,7 @@ async def set_isolation(
         SqlStatementError: If a statement fails.
     """
     statement = f"{dialect.set_session} isolation level"
-    may_refuse = may_be_standby and dialect is POSTGRES_DIALECT and level == "serializable"
+    may_refuse = may_be_standby and dialect.is_postgres and level == "serializable"
     try:
         if may_refuse and await is_standby(session):
             await session.execute(f"{statement} repeatable read, read only")
@@ -145,7 +127,6 @@ class BuiltInSql:
         declarations: What the plan says about the server's errors.
 
     Attributes:
-        spellings: The dialect's spellings by name.
         owned_transactions: The identifiers with which open sessions prepare their transactions.
     """
 
@@ -160,21 +141,20 @@ class BuiltInSql:
         self.dialect = dialect
         self.chooser = chooser
         self.statement_pause = statement_pause
-        self.spellings = {spelling.name: spelling for spelling in dialect.spellings}
         self.owned_transactions: set[str] = set()
         self._session_numbers = count(1)
 
     def list_key_tables(self) -> list[str]:
         """Return the names of the tables that hold registers and lists."""
-        return [table.sql for table in self._list_enabled(steps.TABLE)]
+        return [table.name for table in self._list_tables()]
 
     def schema_statements(self) -> dict[str, str]:
         """Return the statements that create the tables and indexes, by a name for each.
 
         The statements must run in order, and may be repeated.
         """
-        lookups = self._list_enabled(steps.LOOKUP)
-        indexes = list(dict.fromkeys(index for lookup in lookups for index in lookup.schema))
+        lookups = [lookup.payload for lookup in self.chooser.list_enabled(self.dialect.lookup)]
+        indexes = list(dict.fromkeys(lookup.index for lookup in lookups if lookup.index))
         columns = f"sk varchar(99), v {self.dialect.text_type} not null"
         index_statements = []
         for number, index in enumerate(indexes, 1):
@@ -185,11 +165,11 @@ class BuiltInSql:
                 index_statements.append(f"create index if not exists {name} on {{table}} {index}")
 
         statements = {}
-        for table in self._list_enabled(steps.TABLE):
+        for table in self._list_tables():
             for number, template in enumerate((*table.schema, *index_statements), 1):
-                name = table.sql if number == 1 else f"{table.sql} ({number})"
+                name = table.name if number == 1 else f"{table.name} ({number})"
                 statements[name] = template.format(
-                    table=table.sql, columns=f"{table.key_columns}, {columns}"
+                    table=table.name, columns=f"{table.key_columns}, {columns}"
                 )
         columns = "k varchar(99), e varchar(99), primary key (k, e)"
         statements[ELEMENT_TABLE] = f"create table if not exists {ELEMENT_TABLE} ({columns})"
@@ -205,8 +185,8 @@ class BuiltInSql:
         self.owned_transactions.add(name)
         return name
 
-    def _list_enabled(self, step: str) -> list[SqlSpelling]:
-        return [self.spellings[name] for name in self.chooser.choices[step]]
+    def _list_tables(self) -> list[forms.SqlTable]:
+        return [table.payload for table in self.chooser.list_enabled(self.dialect.table)]
 
 
 class _BuiltInSqlClient(SqlClient):
@@ -215,9 +195,8 @@ class _BuiltInSqlClient(SqlClient):
     def __init__(self, node: NodeId, sql: BuiltInSql, connect: SqlConnector) -> None:
         super().__init__(node, self, connect, declarations=sql.declarations)
         self._sql = sql
-        self._two_phase = sql.dialect.two_phase
         self._transaction_name = ""
-        self._is_two_phase = False
+        self._two_phase: TwoPhaseStatements | None = None  # If the current operation uses them.
         self._choices: OperationSpellings
 
     def is_read_only(self, op: Op) -> bool:
@@ -249,47 +228,50 @@ class _BuiltInSqlClient(SqlClient):
         """
         if self._sql.dialect.detects_table_deadlocks:
             return
-        chooser = self._sql.chooser
-        tables = {chooser.choose_for_key(steps.TABLE, key) for _, key, _ in op.value}
+        chooser, step = self._sql.chooser, self._sql.dialect.table
+        tables = {chooser.choose_for_key(step, key).payload.name for _, key, _ in op.value}
         if len(tables) > 1:
-            names = ", ".join(sorted(self._sql.spellings[table].sql for table in tables))
+            names = ", ".join(sorted(tables))
             locking_clause = "" if is_read(op) else " for update"
             await session.execute(f"select 1 from {names} limit 0{locking_clause}")
 
     async def _invoke(self, op: Op) -> Op:
         self._choices = self._sql.chooser.start_operation(op)
-        self._is_two_phase = not is_read(op) and self._choices.choose(steps.COMMIT) == TWO_PHASE
+        commit = self._sql.dialect.commit
+        self._two_phase = None if is_read(op) else self._choices.choose(commit).payload
         return self._choices.record(await super()._invoke(op))
 
     async def _prepare_session(self, session: SqlSession) -> None:
         """Commit the prepared transactions of lost sessions, which would keep their locks."""
-        if not self._sql.chooser.is_enabled(TWO_PHASE):
+        commits = self._sql.chooser.list_enabled(self._sql.dialect.commit)
+        two_phase = next((commit.payload for commit in commits if commit.payload), None)
+        if two_phase is None:
             return
         self._transaction_name = self._sql.reserve_transaction_name()
-        [(is_replica,)] = await session.execute(self._two_phase.is_replica)
+        [(is_replica,)] = await session.execute(two_phase.is_replica)
         if is_replica:  # MySQL would commit it even there, and the source's commit would then fail.
             return
-        for *_, data in await session.execute(self._two_phase.list_prepared):
+        for *_, data in await session.execute(two_phase.list_prepared):
             name = data.decode() if isinstance(data, bytes) else data
             if name.startswith(_TRANSACTION_PREFIX) and name not in self._sql.owned_transactions:
                 # Another client may be faster.
                 with suppress(SqlStatementError):
-                    await session.execute(self._two_phase.commit.format(name=name))
+                    await session.execute(two_phase.commit.format(name=name))
 
     async def _send_begin(self, session: SqlSession) -> None:
-        if self._is_two_phase:
+        if self._two_phase:
             await self._send_named(session, self._two_phase.begin)
         else:
             await super()._send_begin(session)
 
     async def _send_rollback(self, session: SqlSession) -> None:
-        if self._is_two_phase:
+        if self._two_phase:
             await self._send_named(session, *self._two_phase.abort)
         else:
             await super()._send_rollback(session)
 
     async def _send_commit(self, session: SqlSession) -> None:
-        if not self._is_two_phase:
+        if not self._two_phase:
             await super()._send_commit(session)
             return
         await self._send_named(session, *self._two_phase.prepare)
@@ -323,12 +305,13 @@ class _SqlTransaction:
     def __init__(self, session: SqlSession, sql: BuiltInSql, choices: OperationSpellings) -> None:
         self._session = session
         self._sql = sql
+        self._dialect = sql.dialect
         self._choices = choices
 
     async def perform(self, f: str, key: str, value: Any) -> Any:
         """Execute one micro-operation, and return what it read, or else `value`."""
         if f in ("read", "r"):
-            return decode_register_or_list(await self._select(key, self._choose_sql(steps.READ)))
+            return decode_register_or_list(await self._select(key, self._choose_sql(forms.READ)))
         if f == "elements":
             rows = await self._execute("select e from element where k = %s", key)
             return sort_elements(decode_stored_value(element.encode()) for (element,) in rows)
@@ -346,8 +329,8 @@ class _SqlTransaction:
             await self._write(_RowWrite.encode(key, value, is_append=f == "append"))
         return value
 
-    def _choose_sql(self, step: str) -> str:
-        return self._sql.spellings[self._choices.choose(step)].sql
+    def _choose_sql(self, step: Step[str]) -> str:
+        return self._choices.choose(step).payload
 
     async def _execute(self, statement: str, *values: str) -> Sequence[Any]:
         rows = await self._session.execute(statement, *values)
@@ -357,9 +340,11 @@ class _SqlTransaction:
 
     async def _execute_on_row(self, template: str, row: _RowWrite) -> Sequence[Any]:
         """Complete a template of spellings.py for a row, and execute it."""
-        table = self._sql.spellings[self._choices.choose_for_key(steps.TABLE, row.key)].sql
-        where = self._choose_sql(steps.LOOKUP) if "{where}" in template else ""
-        value = self._sql.dialect.appended_value if row.is_append else "%(text)s"
+        table = self._choices.choose_for_key(self._dialect.table, row.key).payload.name
+        where = ""
+        if "{where}" in template:
+            where = self._choices.choose(self._dialect.lookup).payload.condition
+        value = self._dialect.appended_value if row.is_append else "%(text)s"
         statement, names = _render_statement(template, table, where, value)
         values = {"key": row.key, "next_key": f"{row.key}!", "text": row.text}
         return await self._execute(statement, *(values[name] for name in names))
@@ -373,30 +358,30 @@ class _SqlTransaction:
         return rows[0][0] if rows else None
 
     async def _select_for_update(self, key: str) -> str | None:
-        return await self._select(key, "select v from {table} where {where} for update")
+        return await self._select(key, f"{forms.SELECT} for update")
 
     async def _compare_and_set(self, key: str, old: Any, new: Any) -> None:
         text = await self._select_for_update(key)
-        replaces_rows = any(map(self._sql.chooser.is_enabled, ("delete-insert", "replace")))
+        replaces_rows = any(map(self._sql.chooser.is_enabled, (forms.DELETE_INSERT, forms.REPLACE)))
         may_be_replaced = text is None and replaces_rows
         # A statement that has waited for a deleted row does not see the row that replaced it.
-        if may_be_replaced and await self._select(key, self._sql.spellings["select"].sql):
+        if may_be_replaced and await self._select(key, forms.SELECT):
             raise SqlPreconditionError(["busy", "the row was replaced"])
         if (current := decode_register_or_list(text)) != old:
             raise SqlPreconditionError("precondition-failed", observed=current)
-        await self._write_locked(_RowWrite.encode(key, new), text, "locking-read")
+        await self._write_locked(_RowWrite.encode(key, new), text, forms.LOCKING_READ)
 
     async def _delete(self, key: str) -> None:
         """Delete a key's row. If there is none, lock the key by inserting a row to delete."""
         row = _RowWrite.encode(key, None)
-        await self._execute_on_row(self._choose_sql(steps.DELETE), row)
+        await self._execute_on_row(self._choose_sql(self._dialect.delete), row)
         if not self._session.rows_affected:
             await self._execute_on_row(INSERT, row)
-            await self._execute_on_row(self._choose_sql(steps.DELETE), row)
+            await self._execute_on_row(self._choose_sql(self._dialect.delete), row)
 
     async def _write(self, write: _RowWrite) -> None:
         """Apply a write. With `savepoints`, it may be in one, or next to writes that are undone."""
-        if self._choices.choose(steps.NESTING) != "savepoints":
+        if self._choices.choose(forms.NESTING) is not forms.SAVEPOINTS:
             await self._upsert(write)
             return
         is_nested = self._choices.rng.random() < 0.5
@@ -419,18 +404,20 @@ class _SqlTransaction:
             await self._execute("release savepoint undone")
 
     async def _upsert(self, write: _RowWrite) -> None:
-        form = self._sql.spellings[self._choices.choose(steps.WRITE)]
-        if form.sql:
-            await self._execute_on_row(form.sql, write)
-        elif form.name == "insert-first":
+        form = self._choices.choose(self._dialect.write)
+        if form.payload:
+            await self._execute_on_row(form.payload, write)
+        elif form is forms.INSERT_FIRST:
             await self._insert_or_update(write)
-        elif form.name == "update-first":
+        elif form is forms.UPDATE_FIRST:
             if not await self._try_update(write):
                 await self._insert_or_update(write)
         else:
-            await self._write_locked(write, await self._select_for_update(write.key), form.name)
+            await self._write_locked(write, await self._select_for_update(write.key), form)
 
-    async def _write_locked(self, write: _RowWrite, current: str | None, form: str) -> None:
+    async def _write_locked(
+        self, write: _RowWrite, current: str | None, form: Spelling[Any]
+    ) -> None:
         """Apply a write to the text that SELECT FOR UPDATE returned."""
         if current is None:
             # A missing row is not locked, but this fails if another client has created it since.
@@ -438,10 +425,10 @@ class _SqlTransaction:
             return
         if write.is_append:
             write = _RowWrite(write.key, current + write.text, is_append=False)
-        if form == "delete-insert":
-            await self._execute_on_row(self._choose_sql(steps.DELETE), write)
+        if form is forms.DELETE_INSERT:
+            await self._execute_on_row(self._choose_sql(self._dialect.delete), write)
             await self._execute_on_row(INSERT, write)
-        elif form == "replace":
+        elif form is forms.REPLACE:
             await self._execute_on_row(INSERT.replace("insert", "replace", 1), write)
         else:
             await self._update(write)
@@ -464,7 +451,7 @@ class _SqlTransaction:
             raise SqlPreconditionError(["busy", "the row exists, but UPDATE did not find it"])
 
     async def _try_update(self, write: _RowWrite) -> bool:
-        await self._execute_on_row(self._choose_sql(steps.UPDATE), write)
+        await self._execute_on_row(self._choose_sql(self._dialect.update), write)
         return bool(self._session.rows_affected)
 
 

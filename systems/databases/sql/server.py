@@ -11,8 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cached_property
 from hashlib import sha256
-from itertools import count
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from msgspec.structs import replace
 
@@ -40,14 +39,17 @@ from weaklink.systems.databases.sql.operations import (
     BuiltInSql,
     SqlConnector,
     list_sql_operations,
-    list_sql_spellings,
 )
 from weaklink.systems.databases.sql.options import SqlOptions
 from weaklink.systems.databases.sql.session import SqlSession, SqlStatementError, execute_setup
 from weaklink.systems.databases.sql.spellings import PARTITIONED_TABLE, SqlDialect
-from weaklink.systems.databases.sql.tasks import BULK_KEY_SUFFIX, BULK_TABLE, SqlTask, TableScope
-
-MAX_TASK_ATTEMPTS = 5
+from weaklink.systems.databases.sql.tasks import (
+    BULK_KEY_SUFFIX,
+    BULK_TABLE,
+    TableScope,
+    run_statements,
+)
+from weaklink.systems.databases.tasks import TaskContext
 
 SqlOptionsT = TypeVar("SqlOptionsT", bound=SqlOptions)
 
@@ -59,7 +61,7 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         OptionErrors: If one of the plan's own statements has an unknown placeholder.
 
     Attributes:
-        dialect: The SQL dialect.
+        dialect: The SQL dialect, whose steps must be among `steps`.
         table_query: A query for the names of all tables, quoted where necessary.
         digest_expression: A hash of the column `v`.
         lock_timeout_statement: Limits how long a task waits for a lock. All clients may queue up
@@ -76,7 +78,6 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         super().__init__(nodes, options)
         self._setup = list(options.setup)
         self._bootstrap_tasks = BootstrapTasks()
-        self._task_numbers = count(1)
         self._written_strings = WrittenStrings()
         self.supports = list_sql_operations(self.dialect, options.isolation)
         if options.client:
@@ -99,12 +100,13 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         for f, statements in self.options.client.sql.items():
             yield from check_statements(("client", "sql", f), statements, example_placeholders(f))
 
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings of the dialect. A subclass adds its tasks."""
-        if self.options.client:
-            conflict = "applies only to the built-in statements, which `client` replaces"
-            return [replace(spelling, conflict=conflict) for spelling in self.dialect.spellings]
-        return list_sql_spellings(self.dialect, self.options.isolation)
+    def describe_spellings(self) -> Sequence[Feature]:
+        """Return the spellings, each with a conflict if the plan has its own statements."""
+        spellings = super().describe_spellings()
+        if not self.options.client:
+            return spellings
+        conflict = "applies only to the built-in statements, which `client` replaces"
+        return [replace(spelling, conflict=conflict) for spelling in spellings]
 
     def make_client(self, node: NodeId, connect: SqlConnector) -> ExternalClient:
         """Return a client of the plan's statements, or else of the built-in ones."""
@@ -192,53 +194,16 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         """Return the node that runs a task which writes, if the task's target is `node`."""
         return cluster.leader or node
 
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Run the statements of a `SqlTask`, and raise the first error."""
-        declared = next(feature for feature in self.capabilities.features if feature.name == task)
-        assert isinstance(declared, SqlTask)
-        server = node if declared.runs_on_replicas else self.find_writer(node, cluster)
-        number = next(self._task_numbers)
-        with closing(await self.connect(cluster.addresses[server])) as session:
-            await session.execute(self.lock_timeout_statement)
-            tables = await self._list_tables(session, declared.scope)
-            for template in declared.statements:
-                if "{table}" not in template:
-                    await self._retry_conflicts(session, template.format(number=number))
-                    continue
-                for table in tables:
-                    statement = template.format(table=table, number=number)
-                    await self._retry_conflicts(session, statement)
-
-    async def run_statements(
-        self, statements: Sequence[str], node: NodeId, cluster: ClusterContext
-    ) -> None:
-        """Run the statements of one of the plan's tasks on the primary, with autocommit.
-
-        `{number}` is new for each run of a task, as in the built-in ones.
-        """
-        number = str(next(self._task_numbers))
-        address = cluster.addresses[self.find_writer(node, cluster)]
-        with closing(await self.connect(address)) as session:
-            await session.execute(self.lock_timeout_statement)
-            for statement in statements:
-                await self.execute_task(session, statement.replace("{number}", number))
+    async def run_statements(self, statements: Sequence[str], task: TaskContext[Self]) -> None:
+        """Run the statements of one of the plan's tasks on the primary, with autocommit."""
+        await run_statements(statements, task)
 
     async def execute_task(self, session: SqlSession, statement: str) -> Sequence[Any]:
         """Execute a statement of a task, and return its rows. Raise SqlStatementError."""
         return await session.execute(statement.replace("%", "%%"))
 
-    async def _retry_conflicts(self, session: SqlSession, statement: str) -> None:
-        """Execute a built-in task's statement, again after a deadlock or a lock timeout."""
-        for attempt in range(1, MAX_TASK_ATTEMPTS + 1):
-            try:
-                await self.execute_task(session, statement)
-                return
-            except SqlStatementError as error:
-                is_transient = error.is_reply and error.code in ("busy", None)
-                if not is_transient or attempt == MAX_TASK_ATTEMPTS:
-                    raise
-
-    async def _list_tables(self, session: SqlSession, scope: TableScope) -> list[str]:
+    async def list_tables(self, session: SqlSession, scope: TableScope) -> list[str]:
+        """Return the names of the tables in a task's scope, on the server of `session`."""
         if scope is TableScope.KEYS:
             return self._built_in.list_key_tables()
         if scope is TableScope.PARTITIONED:

@@ -24,7 +24,6 @@ from weaklink.harness.interfaces.external_system import (
     LaunchSpec,
     ObservationCallback,
 )
-from weaklink.harness.interfaces.features import Feature, Task
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import ADD_NODE, Role
@@ -37,8 +36,8 @@ from weaklink.systems.databases.zookeeper.client import (
 )
 from weaklink.systems.databases.zookeeper.guarantees import declare_zookeeper
 from weaklink.systems.databases.zookeeper.options import ZooKeeperServerOptions
+from weaklink.systems.databases.zookeeper.tasks import JARS, TASKS
 
-JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 JAVA = "java"  # The section of the Java runtime's flags.
 CONFIG_ZNODE = "/zookeeper/config"
 DUMP_BATCH_SIZE = 100  # The number of znodes that a dump reads at a time.
@@ -58,13 +57,12 @@ mv "$0/conf/next.cfg" "$0/conf/zoo.cfg"
 exec "$@" "$0/conf/zoo.cfg"
 """
 
-TASKS = (Task("purge", "Deletes all but the last three snapshots and their logs."),)
-
 
 class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
     """An Apache ZooKeeper ensemble."""
 
     name = "zookeeper-server"
+    tasks = TASKS
     supports = READ_OPERATIONS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
     roles = frozenset({"leader", "follower"})
     capabilities = ExternalCapabilities(
@@ -205,16 +203,6 @@ class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
         joining = f"{_server_key(node)}={_quorum_address(address)};{address.endpoint('client')}"
         request = kazoo_serialization().Reconfig(joining, None, None, ANY_VERSION)
         await _send_to_contact(cluster, request)
-
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        return TASKS
-
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Delete all but the last three snapshots and their logs, as zkCleanup.sh does."""
-        data_dir = f"{cluster.peers[node].directory}/data"
-        tool = ("java", "-cp", ":".join(JARS), "org.apache.zookeeper.server.PurgeTxnLog")
-        await cluster.run(node, (*tool, data_dir, "-n", "3"))
 
     async def open_client(
         self,

@@ -9,7 +9,8 @@ import pytest
 from tests.support.live.feature_runs import assert_all_features_work
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.build.build import load_plan
-from weaklink.systems.databases.rabbitmq.client import list_spellings
+from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
+from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
 
 pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.needs("system: rabbitmq")]
 
@@ -48,8 +49,8 @@ def test_broker_that_misses_a_bulk_load_installs_a_snapshot(tmp_path: Path) -> N
     # The kill would strand messages; see docs/findings/bugs-found.md.
     spellings = [
         spelling.name
-        for spelling in list_spellings("quorum")
-        if spelling.name != "consume-and-cancel" and not spelling.explain_missing("4.2")
+        for spelling in RabbitMQSystem(3, RabbitMQOptions(version="4.2")).spellings.features
+        if spelling.name != "consume-and-cancel" and not spelling.conflict
     ]
     system = {
         "name": "rabbitmq",

@@ -134,7 +134,9 @@ def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Pair]:
 
 
 def list_enabled(system: RedisSystem) -> set[str]:
-    return {name for names in system.spellings.choices.values() for name in names}
+    return {
+        spelling.name for step in system.steps for spelling in system.spellings.list_enabled(step)
+    }
 
 
 def generate_ops(count: int) -> Iterator[Op]:

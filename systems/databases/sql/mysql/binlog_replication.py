@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 
-from msgspec.structs import replace
-
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import ClusterContext
 from weaklink.harness.interfaces.external_settings import HostRequirement, NodeSettings
@@ -20,7 +18,6 @@ from weaklink.harness.interfaces.external_system import (
     LaunchSpec,
     ObservationCallback,
 )
-from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
@@ -28,8 +25,8 @@ from weaklink.systems.databases.server import ServerPackage, format_section, mak
 from weaklink.systems.databases.sql.mysql.guarantees import declare_mysql
 from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.server import MariaDbDatabase, format_option_file
-from weaklink.systems.databases.sql.spellings import MYSQL_DIALECT, MYSQL_ONLY_TABLES, TWO_PHASE
-from weaklink.systems.databases.sql.tasks import MYSQL_TASKS
+from weaklink.systems.databases.sql.mysql.spellings import MYSQL_DIALECT, MYSQL_ONLY_TABLES
+from weaklink.systems.databases.sql.mysql.tasks import MYSQL_TASKS
 
 # The rename lets an interrupted installation start over.
 START_SCRIPT = """
@@ -59,7 +56,8 @@ class MySqlSystem(MariaDbDatabase):
     """A MySQL source with replicas, without failover."""
 
     name = "mysql"
-    dialect = replace(MYSQL_DIALECT, spellings=(*MYSQL_DIALECT.spellings, *MYSQL_ONLY_TABLES))
+    steps = (*MYSQL_DIALECT.steps, MYSQL_ONLY_TABLES)
+    tasks = MYSQL_TASKS
     server_package = ServerPackage("mysql-server")
     roles = frozenset({"leader", "follower"})
     node_settings = NodeSettings(
@@ -93,7 +91,7 @@ class MySqlSystem(MariaDbDatabase):
             f"source_host = '{source.address}'",
             f"source_port = {source.ports['client']}",
             "source_user = 'weaklink'",
-            f"source_password = '{self._password}'",
+            f"source_password = '{self.password}'",
             "get_source_public_key = 1",
             "source_auto_position = 1",
             # By default, a replica that starts before its source waits for a minute.
@@ -139,15 +137,6 @@ class MySqlSystem(MariaDbDatabase):
     async def role(self, node: NodeAddress) -> Role | None:
         """Report the first node as the leader, because there is no failover."""
         return Role("leader" if node.name == self.nodes[0] else "follower", 1)
-
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        # Earlier manuals say that an XA transaction and the binary log may differ after a crash.
-        features = [
-            replace(feature, since="8.0.30") if feature.name == TWO_PHASE else feature
-            for feature in super().list_features()
-        ]
-        return (*features, *MYSQL_TASKS)
 
     def find_writer(self, node: NodeId, cluster: ClusterContext) -> NodeId:
         """Return the source."""

@@ -18,8 +18,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
-from msgspec.structs import replace
-
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.platforms.capability_probe import GALERA_LIBRARY
@@ -31,14 +29,13 @@ from weaklink.harness.interfaces.external_settings import (
     NodeSettings,
 )
 from weaklink.harness.interfaces.external_system import LaunchSpec
-from weaklink.harness.interfaces.features import Feature, Task
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.server import format_section, make_settings
 from weaklink.systems.databases.sql.mysql.guarantees import declare_galera
 from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
 from weaklink.systems.databases.sql.mysql.server import MariaDbDatabase, format_option_file
-from weaklink.systems.databases.sql.spellings import TWO_PHASE
+from weaklink.systems.databases.sql.mysql.tasks import ADMIN_CLIENT, GALERA_TASKS
 
 CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # Arbitrary, but the same on all nodes.
 # Short timeouts, so that an unreachable node is evicted quickly.
@@ -51,9 +48,6 @@ FAST_FAILURE_DETECTION = {
 }
 PROVIDER = "wsrep_provider_options"  # The section of Galera's own options.
 # Executes its last argument as root, who can log in only through the node's socket.
-ADMIN_CLIENT = ("mariadb", "--no-defaults", "--socket=my.sock", "--user=root", "--execute")
-# As during a backup, the node stops applying transactions, and the others do not wait for it.
-DESYNC_STATEMENTS = "flush tables with read lock; do sleep(1); unlock tables"
 START_SCRIPT = """
 mkdir -p tmp
 if test -e first; then
@@ -67,13 +61,13 @@ elif test -d data/mysql; then  # else all of it comes from another node
 fi
 exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 """
-TASKS = (Task("desync", "`FLUSH TABLES WITH READ LOCK` for one second, as in a backup."),)
 
 
 class GaleraSystem(MariaDbDatabase):
     """A MariaDB Galera cluster."""
 
     name = "galera"
+    tasks = GALERA_TASKS
     capabilities = ExternalCapabilities(reads_anywhere=True)
     node_settings = NodeSettings(
         requirements=(
@@ -220,20 +214,3 @@ class GaleraSystem(MariaDbDatabase):
         """Shut a node down, so that it leaves the cluster and no longer counts toward a quorum."""
         with suppress(InfrastructureError):  # If it is down already, the others evict it.
             await cluster.run(node, (*ADMIN_CLIENT, "shutdown"))
-
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        features = [
-            replace(feature, conflict="is not supported by Galera")
-            if feature.name == TWO_PHASE
-            else feature
-            for feature in super().list_features()
-        ]
-        return (*features, *TASKS)
-
-    async def run_task(self, task: str, node: NodeId, cluster: ClusterContext) -> None:
-        """Let `node` fall behind for a second (`desync`), or run a task of MariaDB."""
-        if task == "desync":
-            await cluster.run(node, (*ADMIN_CLIENT, DESYNC_STATEMENTS))
-        else:
-            await super().run_task(task, node, cluster)

@@ -18,7 +18,6 @@ from weaklink.harness.interfaces.external_system import (
     LaunchSpec,
     ObservationCallback,
 )
-from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.systems.databases.server import format_section, make_settings
@@ -26,9 +25,9 @@ from weaklink.systems.databases.sql import server as sql
 from weaklink.systems.databases.sql.mysql.client import ASYNCMY, MySqlSession
 from weaklink.systems.databases.sql.mysql.guarantees import declare_mariadb
 from weaklink.systems.databases.sql.mysql.options import MariaDbOptions
+from weaklink.systems.databases.sql.mysql.spellings import MYSQL_DIALECT
+from weaklink.systems.databases.sql.mysql.tasks import INNODB_TASKS
 from weaklink.systems.databases.sql.session import SqlSession, SqlStatementError
-from weaklink.systems.databases.sql.spellings import MYSQL_DIALECT
-from weaklink.systems.databases.sql.tasks import INNODB_TASKS
 
 DATABASE = "create database"  # The section of that statement's clauses.
 # An interrupted installation starts over. `data` cannot be replaced, because a disk may be mounted
@@ -57,6 +56,8 @@ class MariaDbDatabase(sql.SqlDatabase[MariaDbOptions]):
     """Base class of MariaDB, Galera and MySQL. Their database and user are named `weaklink`."""
 
     dialect = MYSQL_DIALECT
+    steps = MYSQL_DIALECT.steps
+    tasks = INNODB_TASKS
     table_query = (
         "select concat('`', table_name, '`') from information_schema.tables "
         "where table_schema = database() and table_type = 'BASE TABLE'"
@@ -101,7 +102,7 @@ class MariaDbDatabase(sql.SqlDatabase[MariaDbOptions]):
         return (
             "use mysql;\nflush privileges;\n"
             f"create database weaklink {clauses};\n"
-            f"create user weaklink@'%' identified by '{self._password}';\n"
+            f"create user weaklink@'%' identified by '{self.password}';\n"
             "grant select on *.* to weaklink@'%';\n"  # A sweep must know that no table is hidden.
             "grant all on weaklink.* to weaklink@'%';\n"
             "drop user if exists root@'127.0.0.1', root@'::1';\n"  # They have no password.
@@ -109,7 +110,7 @@ class MariaDbDatabase(sql.SqlDatabase[MariaDbOptions]):
 
     def url(self, node: NodeAddress) -> str:
         """Return the database URL by which clients connect to `node`, with credentials."""
-        return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
+        return f"mysql://weaklink:{self.password}@{node.endpoint('client')}/weaklink"
 
     async def open_client(
         self,
@@ -122,10 +123,6 @@ class MariaDbDatabase(sql.SqlDatabase[MariaDbOptions]):
     ) -> ExternalClient:
         """Create a SQL client that connects only to `node`, regardless of `pinned`."""
         return self.make_client(node, lambda: self.connect(addresses[node]))
-
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        return (*super().list_features(), *INNODB_TASKS)
 
     async def execute_task(self, session: SqlSession, statement: str) -> Sequence[Any]:
         """Execute a statement of a task. One such as OPTIMIZE TABLE reports errors as rows."""

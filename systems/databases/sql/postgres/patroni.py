@@ -111,7 +111,7 @@ class PatroniSystem(PostgresSystem):
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> Iterator[ServerSetting]:
         """Yield the settings of patroni.yaml. The section of each is its path in that file."""
-        user = {"username": "postgres", "password": self._password}
+        user = {"username": "postgres", "password": self.password}
         partners = [peer.endpoint("raft") for peer in addresses.values() if peer.name != node.name]
         by_reason: dict[SettingReason, dict[str, dict[str, Any]]] = {
             SettingReason.ADDRESS: {
@@ -126,7 +126,7 @@ class PatroniSystem(PostgresSystem):
             },
             SettingReason.CREDENTIALS: {
                 "restapi": {"authentication": user},
-                "raft": {"password": self._password},
+                "raft": {"password": self.password},
                 "postgresql": {
                     "authentication": {"superuser": user, "replication": user},
                     "pg_hba": HBA_CONF.splitlines(),
@@ -162,7 +162,7 @@ class PatroniSystem(PostgresSystem):
 
         assert cluster.leader is not None
         url = f"http://{cluster.addresses[cluster.leader].endpoint('rest')}/switchover"
-        credentials = ("postgres", self._password)
+        credentials = ("postgres", self.password)
         async with httpx.AsyncClient(auth=credentials, timeout=None, trust_env=False) as client:
             response = await client.post(url, json={"leader": cluster.leader, "candidate": node})
             if response.status_code == HTTPStatus.PRECONDITION_FAILED:

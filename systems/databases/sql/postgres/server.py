@@ -29,7 +29,6 @@ from weaklink.harness.interfaces.external_system import (
     LaunchSpec,
     ObservationCallback,
 )
-from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.nemesis.actions import Role
@@ -39,8 +38,8 @@ from weaklink.systems.databases.sql.operations import is_standby, set_isolation
 from weaklink.systems.databases.sql.postgres.client import ASYNCPG, PostgresSession
 from weaklink.systems.databases.sql.postgres.guarantees import declare_postgres
 from weaklink.systems.databases.sql.postgres.options import PostgresOptions
-from weaklink.systems.databases.sql.spellings import POSTGRES_DIALECT, TWO_PHASE
-from weaklink.systems.databases.sql.tasks import POSTGRES_TASKS, REWRITE_TABLE
+from weaklink.systems.databases.sql.postgres.spellings import POSTGRES_DIALECT, TWO_PHASE
+from weaklink.systems.databases.sql.postgres.tasks import TASKS
 
 INITDB = "initdb"  # The section of initdb's options.
 TIME_ZONES = {"timezone": "UTC", "log_timezone": "UTC"}
@@ -89,6 +88,8 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
     name = "postgres"
     server_package = ServerPackage("postgresql", companions=("tzdata",))
     dialect = POSTGRES_DIALECT
+    steps = POSTGRES_DIALECT.steps
+    tasks = TASKS
     table_query = (
         "select relid::regclass::text from pg_stat_user_tables join pg_class on oid = relid "
         "where relkind = 'r' and relpersistence = 'p'"
@@ -139,7 +140,7 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
             lines.append(f"{name} = '{escaped}'")
 
         initdb = [f"--{name}={value}" for name, value in format_section(settings, INITDB).items()]
-        environment = {"PGUSER": "postgres", "PGPASSWORD": self._password, "PGAPPNAME": node.name}
+        environment = {"PGUSER": "postgres", "PGPASSWORD": self.password, "PGAPPNAME": node.name}
         if node.name != primary.name:
             environment |= {"PGHOST": primary.address, "PGPORT": str(primary.ports["client"])}
         return LaunchSpec(
@@ -147,7 +148,7 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
             {
                 "pg.conf": "\n".join([*lines, ""]),
                 "hba.conf": HBA_CONF,
-                "password.scram": _scram_secret(self._password),
+                "password.scram": _scram_secret(self.password),
             },
             environment,
             init_argv=("sh", "-c", INIT_SCRIPT, "sh", *initdb),
@@ -204,7 +205,7 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
 
     def url(self, node: NodeAddress) -> str:
         """Return the superuser's URL for the `postgres` database."""
-        return f"postgresql://postgres:{self._password}@{node.endpoint('client')}/postgres"
+        return f"postgresql://postgres:{self.password}@{node.endpoint('client')}/postgres"
 
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether `node` has the workload's tables and, as primary, streams to all standbys.
@@ -228,15 +229,6 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
     async def role(self, node: NodeAddress) -> Role | None:
         """Report the first node as the leader, because there is no failover."""
         return Role("leader" if node.name == self.nodes[0] else "follower", 1)
-
-    def list_features(self) -> Sequence[Feature]:
-        """Return the spellings and the tasks."""
-        conflict = "" if self.options.isolation == "read committed" else "needs read committed"
-        tasks = [
-            replace(task, conflict=conflict) if task is REWRITE_TABLE else task
-            for task in POSTGRES_TASKS
-        ]
-        return (*super().list_features(), *tasks)
 
     async def open_client(
         self,

@@ -12,9 +12,10 @@ from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.databases.rabbitmq import client as rabbitmq_client
-from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQClient, pad_body
+from weaklink.systems.databases.rabbitmq.client import FILLER, RabbitMQClient
 from weaklink.systems.databases.rabbitmq.options import RabbitMQOptions
 from weaklink.systems.databases.rabbitmq.server import RabbitMQSystem
+from weaklink.systems.databases.rabbitmq.spellings import QUEUE, pad_body
 
 exceptions = pytest.importorskip("aio_pika.exceptions")
 RECEIVE = invoke("receive", key=1)
@@ -112,4 +113,4 @@ def test_task_must_be_a_command_of_a_rabbitmq_tool(command: str) -> None:
 @pytest.mark.parametrize("spelling", ["in-memory-limit", "all"])
 def test_old_version_has_a_spelling_that_was_removed_later(spelling: str) -> None:
     system = RabbitMQSystem(1, RabbitMQOptions(version="3.9", spellings=(spelling,)))
-    assert system.spellings.is_enabled("in-memory-limit")
+    assert "in-memory-limit" in [enabled.name for enabled in system.spellings.list_enabled(QUEUE)]

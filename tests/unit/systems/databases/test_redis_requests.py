@@ -62,12 +62,6 @@ def test_duplicate_elements_reach_the_history() -> None:
     assert request.decode_reads([["2", "1", "2"]]) == [[1, 2, 2]]
 
 
-@pytest.mark.parametrize("system_class", [RedisSystem, ValkeySystem])
-def test_features_have_unique_names(system_class: type[RedisSystem]) -> None:
-    names = [feature.name for feature in system_class(1).list_features()]
-    assert len(names) == len(set(names))
-
-
 @pytest.mark.parametrize(
     ("system_class", "version", "has_task"),
     [
