@@ -1,12 +1,14 @@
-"""The examples of a new fault, workload and model in CONTRIBUTING.md work as printed."""
+"""The examples of new components in CONTRIBUTING.md work as printed."""
 
 from __future__ import annotations
 
+import asyncio
 import re
 import sys
 from itertools import product
 from types import ModuleType
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -22,8 +24,13 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.cli.definitions import inspecting
+from weaklink.harness.history.op import invoke
+from weaklink.harness.interfaces.external_system import NodeAddress
 from weaklink.nemesis import catalog
 from weaklink.nemesis.faults import REGISTRY
+from weaklink.systems.databases.etcd import spellings as etcd_spellings, tasks as etcd_tasks
+from weaklink.systems.databases.etcd.options import EtcdOptions
+from weaklink.systems.databases.etcd.server import EtcdSystem
 
 
 def read_code_blocks(heading: str) -> list[str]:
@@ -99,3 +106,21 @@ def test_model_needs_only_a_module_and_a_registration(
     test_oracle.test_every_algorithm_agrees_with_brute_force(model.name, seeds)
     option = next(param for param in inspecting.check.params if param.name == "model")
     assert model.name in option.help
+
+
+def test_task_and_spelling_need_only_an_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+    function, task, spelling = read_code_blocks("Adding a task or a spelling")
+    namespace = dict(vars(etcd_tasks))
+    exec(function, namespace)
+    monkeypatch.setattr(EtcdSystem, "tasks", (*etcd_tasks.TASKS, eval(task, namespace)))
+    gets = (*etcd_spellings.GET.spellings, eval(spelling, dict(vars(etcd_spellings))))
+    monkeypatch.setattr(etcd_spellings.GET, "spellings", gets)
+    monkeypatch.setattr(etcd_tasks, "post_json", post := AsyncMock())
+    system = EtcdSystem(1, EtcdOptions(spellings=("get-limited",)))
+
+    assert "count" in system.capabilities.maintenance_tasks
+    cluster = Mock(addresses={"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})})
+    asyncio.run(system.run_maintenance("count", "n1", cluster))
+    assert post.call_args.args[2]["count_only"]
+    choices = system.spellings.start_operation(invoke("read"))
+    assert etcd_spellings.make_get("k", choices) == {"key": "k", "limit": 1}
