@@ -44,9 +44,8 @@ IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing",
 # The only modules and packages that may use clocks, sockets, threads and processes.
 IO_BOUNDARY = (
     "weaklink.checker.base.budget",
-    "weaklink.checker.base.subprocesses",
     "weaklink.checker.linearizability.decide.workers",
-    "weaklink.checker.linearizability.online_process",
+    "weaklink.harness.base.child_process",
     "weaklink.harness.base.fatal_signals",  # Only for the numbers of the signals.
     "weaklink.harness.base.log_patterns",
     "weaklink.harness.cli.invocation",

@@ -25,7 +25,7 @@ from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.cli.definitions import inspecting
 from weaklink.harness.history.op import invoke
-from weaklink.harness.interfaces.external_system import NodeAddress
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis import catalog
 from weaklink.nemesis.faults import REGISTRY
 from weaklink.systems.databases.etcd import spellings as etcd_spellings, tasks as etcd_tasks

@@ -7,9 +7,7 @@ model starts. Consecutive checks share one child process, so that they share its
 
 from __future__ import annotations
 
-import os
 import pickle
-import select
 import signal
 import sys
 import time
@@ -17,7 +15,7 @@ import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, BinaryIO, Generic, NamedTuple, NoReturn, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from weaklink.checker.base.budget import (
     TIME_MARGIN,
@@ -28,6 +26,12 @@ from weaklink.checker.base.budget import (
 from weaklink.checker.base.limited_check import OUT_OF_MEMORY
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
+from weaklink.harness.base.child_process import (
+    Channel,
+    ChildProcess,
+    ForkedProcess,
+    wait_for_messages,
+)
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.check.descendants import DescendantProcesses
 
@@ -87,10 +91,12 @@ def _run_until_killed(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) -> lis
     exit_codes: list[int] = []
     state = None
     start = time.perf_counter()
-    with DescendantProcesses() as descendants:
-        child = _CheckProcess(tasks, time_limit, descendants)
+    kill_after = time_limit * (1 + WORKER_STOP_SHARE) + TIME_MARGIN + REPORTING_TIME
+    run_tasks = partial(_run_tasks, tasks, kill_after / SECOND)
+    with DescendantProcesses() as descendants, ForkedProcess(run_tasks) as child:
+        watchdog = _Watchdog(child, descendants, time_limit, kill_after)
         try:
-            for kind, value in child.iter_messages():
+            for kind, value in watchdog.iter_messages():
                 if kind == _RAISED:
                     raise value
                 if kind == _STATE:
@@ -99,115 +105,85 @@ def _run_until_killed(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) -> lis
                 exit_codes.append(value)
                 state = None
                 start = time.perf_counter()
-                if len(exit_codes) == len(tasks) or child.is_over_limit:
+                if len(exit_codes) == len(tasks) or watchdog.is_over_limit:
                     return exit_codes
         except KeyboardInterrupt:
-            child.interrupt()
+            if child.poll() is None:  # Give it a moment to clean up.
+                child.send_signal(signal.SIGTERM)
+                wait_for_messages([child], STOP_TIMEOUT_S)
             raise
-        finally:
-            child.close()
-    return [*exit_codes, tasks[len(exit_codes)].on_stopped(child.explain_exit(), state, start)]
+    return [*exit_codes, tasks[len(exit_codes)].on_stopped(watchdog.explain_exit(), state, start)]
 
 
-class _CheckProcess:
-    """The parent's handle on a forked process that runs tasks.
+class _Watchdog:
+    """Enforces the limits of the process that runs the tasks.
 
-    The child waits for an acknowledgment of each message. Thus the parent always knows which task
-    is running, and no message hides from `select` in the pipe's read buffer.
+    The child waits for an acknowledgment of each message, so the parent always knows which task is
+    running.
 
     Attributes:
         is_over_limit: Whether the parent has killed the child for its use of CPU time.
     """
 
     def __init__(
-        self, tasks: Sequence[LimitedTask[S]], time_limit: Nanos, descendants: DescendantProcesses
+        self,
+        child: ChildProcess,
+        descendants: DescendantProcesses,
+        time_limit: Nanos,
+        kill_after: float,
     ) -> None:
-        self._time_limit = time_limit
+        self._child = child
         self._descendants = descendants
-        self._kill_after = time_limit * (1 + WORKER_STOP_SHARE) + TIME_MARGIN + REPORTING_TIME
-        self._exit_status: int | None = None
+        self._time_limit = time_limit
+        self._kill_after = kill_after
         self.is_over_limit = False
-        read_fd, write_fd = os.pipe()
-        ack_read_fd, self._ack_fd = os.pipe()
-        sys.stdout.flush()
-        self._pid = os.fork()
-        if self._pid == 0:
-            os.close(read_fd)
-            os.close(self._ack_fd)
-            _run_child(tasks, self._kill_after / SECOND, open(write_fd, "wb"), ack_read_fd)
-        os.close(write_fd)
-        os.close(ack_read_fd)
-        self._pipe = open(read_fd, "rb")
 
     def iter_messages(self) -> Iterator[tuple[int, Any]]:
         """Yield the child's messages until it exits, and enforce the limits meanwhile."""
+        child = self._child
         cpu_start = 0
         wall_start = time.monotonic_ns()
         while True:
-            if select.select([self._pipe], [], [], POLL_INTERVAL_S)[0]:
+            if wait_for_messages([child], POLL_INTERVAL_S):
                 try:
-                    kind, value = pickle.load(self._pipe)
-                except (EOFError, pickle.UnpicklingError):
+                    kind, value = child.channel.receive()
+                except EOFError:
                     return
                 yield kind, value
                 if kind == _RETURNED:
                     cpu_start = self._descendants.cpu_time()
                     wall_start = time.monotonic_ns()
                 with suppress(BrokenPipeError):
-                    os.write(self._ack_fd, b"\n")
-            elif self._reap(os.WNOHANG):  # A process that it forked keeps the pipe open.
+                    child.channel.send(None)
+            elif child.poll() is not None:  # A process that it forked keeps the pipe open.
                 return
             elif self._descendants.cpu_time() - cpu_start >= self._kill_after:
                 self.is_over_limit = True
-                os.kill(self._pid, signal.SIGKILL)
+                child.send_signal(signal.SIGKILL)
             elif time.monotonic_ns() - wall_start >= wall_clock_limit(self._time_limit):
                 # The CPU timer of `run_within_limits` does not fire in a process that sleeps. A
                 # kill would be wrong, because the child may be waiting for its input or a pager.
-                os.kill(self._pid, signal.SIGPROF)
-
-    def interrupt(self) -> None:
-        """Give the child a moment to clean up."""
-        if self._exit_status is None:
-            os.kill(self._pid, signal.SIGTERM)
-            select.select([self._pipe], [], [], STOP_TIMEOUT_S)
-
-    def close(self) -> None:
-        """Kill the child if it is still running, and wait for it."""
-        if self._exit_status is None:
-            os.kill(self._pid, signal.SIGKILL)
-            self._reap()
-        self._pipe.close()
-        os.close(self._ack_fd)
+                child.send_signal(signal.SIGPROF)
 
     def explain_exit(self) -> Finding:
         """Return the reason why the child exited during a task."""
-        if self.is_over_limit or self._exit_status == -signal.SIGVTALRM:
+        status = self._child.wait()
+        if self.is_over_limit or status == -signal.SIGVTALRM:
             return time_limit_reached(self._time_limit)
-        if self._exit_status == -signal.SIGKILL:
+        if status == -signal.SIGKILL:
             return OUT_OF_MEMORY
-        message = f"the checker's process exited unexpectedly ({self._exit_status})"
-        return FindingCode.WORKER_CRASHED.finding(message, exit_status=self._exit_status)
-
-    def _reap(self, options: int = 0) -> bool:
-        """Record the child's exit status, and return whether it has exited."""
-        pid, status = os.waitpid(self._pid, options)
-        if pid:
-            self._exit_status = os.waitstatus_to_exitcode(status)
-        return bool(pid)
+        message = f"the checker's process exited unexpectedly ({status})"
+        return FindingCode.WORKER_CRASHED.finding(message, exit_status=status)
 
 
-def _run_child(
-    tasks: Sequence[LimitedTask[S]], kill_after_s: float, pipe: BinaryIO, ack_fd: int
-) -> NoReturn:
-    """Run the tasks, send their states and outcomes to `pipe`, and exit without any cleanup."""
+def _run_tasks(tasks: Sequence[LimitedTask[S]], kill_after_s: float, parent: Channel) -> None:
+    """Run the tasks, and send their states and outcomes."""
 
     def send(kind: int, value: object) -> None:
-        pipe.write(pickle.dumps((kind, value)))
-        pipe.flush()
-        os.read(ack_fd, 1)
+        parent.send((kind, value))
+        parent.receive()
 
     try:
-        signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C.
         signal.signal(signal.SIGPROF, lambda *_: None)
         signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
         for task in tasks:
@@ -225,5 +201,3 @@ def _run_child(
         if isinstance(copy, Exception):  # The notes of an interrupt are shown to the user.
             copy.add_note(traceback.format_exc())
         send(_RAISED, copy)
-    finally:
-        os._exit(0)

@@ -1,27 +1,23 @@
 """Decide keys in worker processes.
 
 Workers are started only for keys that one process does not decide quickly, so most histories never
-need them. Each worker runs `main` in a fresh interpreter and reads one pickled CheckWorkerJob from
-stdin. It writes one CheckWorkerMessage to stdout for each decided key, and a final one with the
-progress on the others. It exits when the time is up or its parent closes the pipe. The time limit
-applies to all processes together, so each worker publishes its CPU time in shared memory.
+need them. Each worker is a fresh interpreter that receives one CheckWorkerJob. It sends one
+CheckWorkerMessage for each decided key, and a final one with the progress on the others. It exits
+when the time is up or its parent closes the pipe. The time limit applies to all processes together,
+so each worker publishes its CPU time in shared memory.
 """
 
 from __future__ import annotations
 
 import os
 import pickle
-import subprocess
-import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from mmap import mmap
-from multiprocessing.connection import Connection, wait
 from tempfile import TemporaryFile
-from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -33,7 +29,6 @@ from weaklink.checker.base.budget import (
     resume_budget,
     run_within_limits,
 )
-from weaklink.checker.base.subprocesses import running_worker, take_over_stdout
 from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.portfolio import KeyVerdict
 from weaklink.checker.linearizability.decide.scheduler import (
@@ -45,6 +40,12 @@ from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
+from weaklink.harness.base.child_process import (
+    Channel,
+    ChildProcess,
+    SpawnedProcess,
+    wait_for_messages,
+)
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.sizes import format_size
 
@@ -154,7 +155,10 @@ class CheckWorkerPool:
             except Exception as error:  # Pickling runs the model's code, which can raise anything.
                 self.error = f"{type(error).__name__}: {error}"
                 return
-            workers = [stack.enter_context(running_worker(job, __name__, [fd])) for job in payloads]
+            workers = [stack.enter_context(SpawnedProcess(run_worker, [fd])) for _ in payloads]
+            for worker, payload in zip(workers, payloads, strict=True):
+                with suppress(BrokenPipeError):  # Its exit is reported with the results.
+                    worker.channel.send(payload)
             yield from self._collect_results(workers, budget)
         if isinstance(budget, TimeBudget):
             # What the workers took to stop must not use up the margin for reporting their progress.
@@ -165,25 +169,25 @@ class CheckWorkerPool:
             self.stop_reason = replace(total, message=f"{total} ({detail})")
 
     def _collect_results(
-        self, workers: Sequence[subprocess.Popen[bytes]], budget: CheckBudget
+        self, workers: Sequence[ChildProcess], budget: CheckBudget
     ) -> Iterator[int]:
         """Yield decided keys until all workers finish, or the budget and grace period expire."""
-        pipes: dict[Any, Any] = {_open_connection(worker.stdout): worker for worker in workers}
+        running = list(workers)
         waited_s = 0.0
-        while pipes and waited_s < GRACE_PERIOD_S:
-            ready: list[Any] = wait(pipes, POLL_INTERVAL_S)
-            for pipe in ready:
+        while running and waited_s < GRACE_PERIOD_S:
+            ready = wait_for_messages(running, POLL_INTERVAL_S)
+            for worker in ready:
                 try:
-                    message = pipe.recv()
-                except (EOFError, OSError):
-                    status = pipes[pipe].wait()
+                    message = worker.channel.receive()
+                except EOFError:
+                    status = worker.wait()
                     text = f"a worker process exited unexpectedly ({status})"
                     reason = FindingCode.WORKER_CRASHED.finding(text, exit_status=status)
                     message = CheckWorkerMessage({}, True, stop_reason=reason)
                 self._handle_message(message)
                 yield from message.verdicts
                 if message.is_last:
-                    del pipes[pipe]
+                    running.remove(worker)
             if limit_reached := budget.exceeded_limit():
                 waited_s += 0 if ready else POLL_INTERVAL_S
                 self.stop_reason = self.stop_reason or limit_reached
@@ -231,15 +235,12 @@ def distribute_keys(
     return shards
 
 
-def _open_connection(file: Any) -> Connection:
-    return Connection(os.dup(file.fileno()))
-
-
-def main() -> None:
-    """Run a worker process: read keys from stdin, check them, and write verdicts to stdout."""
-    send = Connection(take_over_stdout()).send
+def run_worker(parent: Channel) -> None:
+    """Receive a pickled job, check its keys, and send the verdicts."""
+    payload = parent.receive()
+    send = parent.send
     try:
-        job = pickle.load(sys.stdin.buffer)
+        job = pickle.loads(payload)
         key_jobs = make_key_jobs(job.model, job.ops_by_key)
         scheduler = KeyScheduler(
             key_jobs, job.memory_limit, lambda i, verdict: send(CheckWorkerMessage({i: verdict}))
