@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec import UNSET, Struct
@@ -34,14 +35,28 @@ from weaklink.harness.importers.tabular.op_kinds import normalize_op_name
 from weaklink.harness.importers.unused_fields import require_optional_fields
 
 _FINAL_READ_FIELD = {"final?": "the mark of a final read"}
+_NODE_FIELD = {"node": "the server that replied"}
+_SESSION_FIELD = {"session": "the session of a request"}
+_ZXID_FIELD = {"position": "the zxid of a reply"}
+_RECIPE_FIELDS = _ZXID_FIELD | _SESSION_FIELD
 # By model, the optional fields on which its verdict can depend, each with its meaning.
 _OPTIONAL_FIELDS = {
     ZOOKEEPER_MODEL: {
-        "position": "the zxid of a reply",
-        "session": "the session of a request",
+        **_RECIPE_FIELDS,
         "seq": "the number of a request in its session",
-        "node": "the server that replied",
+        **_NODE_FIELD,
     },
+    "zookeeper-barrier": _ZXID_FIELD,
+    "zookeeper-config": _RECIPE_FIELDS,
+    "zookeeper-counter": _ZXID_FIELD,
+    "zookeeper-leader": _RECIPE_FIELDS,
+    "zookeeper-lock": _RECIPE_FIELDS,
+    "zookeeper-queue": _ZXID_FIELD,
+    STALENESS_MODEL: {"position": "the version in a reply", **_NODE_FIELD},
+    "answers": {"error": "the reason for a failure"},
+    "fenced-lock": {"output": "the fencing token"},
+    "fresh-reads": _NODE_FIELD,
+    "lost-writes": _NODE_FIELD,
     "causal": {"position": "the position of an operation", "link": "the previous position"},
     "revisions": {"position": "the revision of a response"},
     "kafka": {"seek-to-beginning?": "the mark of an `assign` that rewinds"},
@@ -142,7 +157,7 @@ def adapt_history(history: History, options: CheckOptions, source: Path) -> Hist
     model = options.model
     if not is_custom_model(model):  # The names of a built-in model start with a small letter.
         history = rename_operations(history, normalize_op_name)
-    meanings = _OPTIONAL_FIELDS.get(model.removeprefix(JEPSEN_PREFIX).partition(":")[0], {})
+    meanings = _list_optional_fields(model, history)
     declared = options.columns.settings if options.columns else {}
     undeclared = {field: meanings[field] for field in meanings if field not in declared}
     require_optional_fields(history, undeclared, str(source))
@@ -161,6 +176,15 @@ def adapt_history(history: History, options: CheckOptions, source: Path) -> Hist
         validate_history_fields(history, source)
         return normalize_spellings(history, source)
     return history
+
+
+def _list_optional_fields(model: str, history: History) -> Mapping[str, str]:
+    """Return the meaning of each optional field on which the verdict on `history` can depend."""
+    if is_register_transaction_model(model) and history.unused_fields:
+        # Transactions are ordered by their process alone.
+        has_plain_ops = any(op.is_client and is_plain_op(op) for op in history.ops)
+        return _SESSION_FIELD if has_plain_ops else {}
+    return _OPTIONAL_FIELDS.get(model.removeprefix(JEPSEN_PREFIX).partition(":")[0], {})
 
 
 def _split_keyed_reads_and_writes(history: History) -> History:

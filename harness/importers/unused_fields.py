@@ -139,10 +139,17 @@ def require_optional_fields(history: History, meanings: Mapping[str, str], sourc
     if not history.unused_fields:
         return
     for field, meaning in meanings.items():
-        is_detail = any(field in details for details in history.details.values())
-        if not is_detail and all(getattr(op, field, UNSET) is UNSET for op in history):
+        if not _has_field(history, field):
             message = _format_mapping_request(field, meaning, history.unused_fields)
             raise HistoryError.from_location(SourceLocation(source, 1), message)
+
+
+def _has_field(history: History, field: str) -> bool:
+    if field == "output":
+        return any(call.is_ok and call.result is not None for call in history.calls)
+    if any(field in details for details in history.details.values()):
+        return True
+    return any(getattr(op, field, UNSET) is not UNSET for op in history)
 
 
 def _format_mapping_request(field: str, meaning: str, names: Sequence[str]) -> str:
@@ -173,8 +180,11 @@ def _iter_missing_context(history: History) -> Iterator[_MissingField]:
     elif ONLY_COMPLETIONS_NOTE in history.assumptions:
         yield _MissingField("start", "the start of an operation", _could_be_time)
     has_keys = any(call.invoke.key not in (UNSET, None) for call in calls)
-    if not has_keys and not all(is_txn(call.invoke.value) for call in calls):
-        yield _MissingField("key", "the key of an operation", _could_be_name)
+    txn_count = sum(is_txn(call.invoke.value) for call in calls)
+    if not has_keys and txn_count < len(calls):
+        # Transactions name their keys, so even a single key of the other operations matters.
+        could_be_key = partial(_could_be_name, min_count=1 if txn_count else 2)
+        yield _MissingField("key", "the key of an operation", could_be_key)
     if any(note.startswith(NO_PROCESSES_NOTE) for note in history.assumptions):
         yield _MissingField("process", "the client of an operation", _could_be_name)
     if failures and all(call.last_op.code is None for call in failures):
@@ -227,13 +237,13 @@ def _could_be_time(cells: Sequence[_Cell]) -> bool:
     return _count_distinct(part for cell in cells for part in (cell.sent, cell.returned)) > 1
 
 
-def _could_be_name(cells: Sequence[_Cell]) -> bool:
-    """Return whether the field differs between operations, but not within one."""
+def _could_be_name(cells: Sequence[_Cell], min_count: int = 2) -> bool:
+    """Return whether the field has `min_count` values, and never changes within an operation."""
     for cell in cells:
         is_comparable = cell.returned is not None and not isinstance(cell.sent, dict | None)
         if is_comparable and not values_equal(cell.sent, cell.returned):
             return False
-    return _count_distinct(cell.sent for cell in cells) > 1
+    return _count_distinct(cell.sent for cell in cells) >= min_count
 
 
 def _could_explain_failures(cells: Sequence[_Cell]) -> bool:
