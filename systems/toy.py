@@ -206,7 +206,7 @@ class ToyNode(NodeStateMachine):
 
     def dump(self) -> NodeState:
         """Return the log of writes, and each key's last version and value."""
-        log = [[write.seq, write.key, write.value] for write in self.log]
+        log = [{"index": write.seq, "key": write.key, "value": write.value} for write in self.log]
         state = sorted(
             ([write.key, write.seq, write.value] for write in self.last_write_by_key.values()),
             key=repr,
