@@ -112,7 +112,7 @@ def _accept_sweep_findings(
     plan_file: Path, results_dir: Path, reason: str, selection: FindingSelection
 ) -> AcceptanceUpdate:
     path = get_accepted_path(plan_file)
-    accepted = load_accepted_findings(path)
+    accepted = load_accepted_findings(path, plan_file)
     states = _load_last_sweep(plan_file, results_dir)
     findings = [finding for state in states for finding in state.findings]
     labels = [request.label for state in states for request in state.requests]

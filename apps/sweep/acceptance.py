@@ -272,9 +272,9 @@ class AcceptedFindings(AcceptedFile):
         return AcceptedFindings().with_entries(list(filter(scope.includes, unused)))
 
 
-def load_accepted_findings(path: Path) -> AcceptedFindings:
+def load_accepted_findings(path: Path, plan_file: Path | None = None) -> AcceptedFindings:
     """Read a file of accepted differences, like `load_accepted`."""
-    accepted = load_accepted(path)
+    accepted = load_accepted(path, plan_file)
     if isinstance(accepted, AcceptedFindings):
         return accepted
     return AcceptedFindings(campaign_failures=accepted.campaign_failures)

@@ -11,8 +11,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
+from weaklink.harness.plan.migration import migrate_cell
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
 from weaklink.harness.results.campaign_stats import group_into_sessions, load_tallies
+from weaklink.harness.results.run_directory import read_file_format
 from weaklink.harness.search.accepted_file import (
     CampaignFailure,
     CellFailure,
@@ -47,16 +49,22 @@ class LastCampaign(Struct, frozen=True):
 
 def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | None:
     """Return the findings of a plan's last campaign, or None if it has had none."""
-    all_tallies = load_tallies(results_dir).values()
-    tallies = [tally for tally in all_tallies if select_scopes(plan_file, tally.unaccepted)]
+    all_tallies = load_tallies(results_dir)
+    tallies = {
+        path: tally
+        for path, tally in all_tallies.items()
+        if select_scopes(plan_file, tally.unaccepted)
+    }
     if not tallies:
         return None
-    session = group_into_sessions(tallies, [])[-1]
-    all_sessions = group_into_sessions(all_tallies, [])
+    session = group_into_sessions(tallies.values(), [])[-1]
+    all_sessions = group_into_sessions(all_tallies.values(), [])
+    version = max(map(read_file_format, tallies))
     found = []
     obsolete = {}
     for scope in select_scopes(plan_file, session.unaccepted):
-        found += [CellFailure(signature, scope.cell) for signature in session.unaccepted[scope.key]]
+        cell = migrate_cell(scope.cell, plan_file, version)
+        found += [CellFailure(signature, cell) for signature in session.unaccepted[scope.key]]
         for signature, reason in find_obsolete_reasons(all_sessions, scope.key).items():
             obsolete[CellFailure(signature, scope.cell)] = reason
     return LastCampaign(session.ended, found, obsolete)
@@ -78,12 +86,11 @@ def accept_campaign_failures(
             f"{results_dir} has no chaos or fuzz results for {plan_file}: run the search first, or "
             "pass its --results-dir"
         )
-    path = get_accepted_path(plan_file)
-    return _update_file(path, campaign.found, campaign.obsolete, (reason or "").strip(), texts)
+    return _update_file(plan_file, campaign.found, campaign.obsolete, (reason or "").strip(), texts)
 
 
 def _update_file(
-    path: Path,
+    plan_file: Path,
     found: Collection[CellFailure],
     obsolete: Mapping[CellFailure, str],
     reason: str,
@@ -93,7 +100,8 @@ def _update_file(
 
     The entries whose failure and reason are in `obsolete` are removed.
     """
-    accepted = load_accepted(path)
+    path = get_accepted_path(plan_file)
+    accepted = load_accepted(path, plan_file)
     entries = accepted.campaign_failures
     removed = [entry for entry in entries if obsolete.get(entry.failure) == entry.reason]
     kept = [entry for entry in entries if entry not in removed]

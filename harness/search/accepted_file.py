@@ -24,7 +24,13 @@ from weaklink.harness.base.safe_paths import relative_to_cwd
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.plan.lookup import USER_PLANS_DIR, list_bundled_roots
 from weaklink.harness.plan.matrix_labels import format_cell
-from weaklink.harness.plan.migration import FORMAT_LINE, read_plan_format, reject_newer_format
+from weaklink.harness.plan.migration import (
+    EVERY_CELL,
+    FORMAT_LINE,
+    migrate_accepted_failures,
+    read_plan_format,
+    reject_newer_format,
+)
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
@@ -102,9 +108,8 @@ class AcceptedFile(Options):
 
     def select_reasons(self, cell: str = "") -> dict[str, str]:
         """Return the reason for each signature that `chaos` and `fuzz` accept in a cell."""
-        return {
-            entry.signature: entry.reason for entry in self.campaign_failures if entry.cell == cell
-        }
+        entries = (entry for entry in self.campaign_failures if entry.cell in (cell, EVERY_CELL))
+        return {entry.signature: entry.reason for entry in entries}
 
 
 # The subclasses with which other searches keep their own keys in the same file.
@@ -125,8 +130,10 @@ def get_accepted_path(plan_file: Path) -> Path:
     return plan_file.with_name(plan_file.stem + ACCEPTED_SUFFIX)
 
 
-def load_accepted(path: Path) -> AcceptedFile:
+def load_accepted(path: Path, plan_file: Path | None = None) -> AcceptedFile:
     """Read a file of accepted failures. A missing or empty file accepts nothing.
+
+    The meaning of an older file depends on `plan_file`, the plan to which it belongs.
 
     Raises:
         PlanError: With every problem in the file, and its line.
@@ -146,6 +153,8 @@ def load_accepted(path: Path) -> AcceptedFile:
     data: dict[str, object] = {
         key: [] if value is None else value for key, value in tree.to_builtins().items()
     }
+    if plan_file:
+        migrate_accepted_failures(data.get("campaign_failures"), path, plan_file)
     try:
         accepted = convert_options(_choose_format(data), data)
     except OptionErrors as errors:

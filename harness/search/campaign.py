@@ -402,7 +402,8 @@ class Campaign(Generic[R]):
     def _load_entries(self, scope: AcceptanceScope) -> PlanFileTally:
         """Return the accepted failures of a scope, and which are obsolete."""
         if scope not in self._entries_by_scope:
-            reasons = load_accepted(get_accepted_path(scope.plan_file)).select_reasons(scope.cell)
+            accepted = load_accepted(get_accepted_path(scope.plan_file), scope.plan_file)
+            reasons = accepted.select_reasons(scope.cell)
             entries = PlanFileTally(reasons)
             if reasons:
                 earlier = find_obsolete_reasons(self._earlier_sessions, scope.key)

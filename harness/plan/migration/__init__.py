@@ -2,7 +2,8 @@
 
 A saved plan has only the options that its author set, so it relies on the names and the defaults of
 the version that saved it. When it is read, former names are replaced, and former defaults are
-written into it. Its file is never changed. The other stored files have only gained fields.
+written into it. Its file is never changed. Accepted failures gain their cells in the same way.
+The other stored files have only gained fields.
 
 A comment in the plan gives its format. The plan therefore keeps its meaning wherever it is read
 from: a run, the failure database, merged results, a bundle, or a copy.
@@ -16,6 +17,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from weaklink.harness.plan.migration.acceptances import (
+    EVERY_CELL,
+    migrate_accepted_failures,
+    migrate_cell,
+)
 from weaklink.harness.plan.migration.format_1 import (
     add_former_outcomes,
     has_changed_rules,
@@ -35,6 +41,7 @@ from weaklink.harness.plan.migration.versions import (
 from weaklink.harness.plan.yaml_source import PlanNode
 
 __all__ = [
+    "EVERY_CELL",
     "FORMAT_LINE",
     "FORMAT_VERSION",
     "OLDEST_FORMAT",
@@ -43,6 +50,8 @@ __all__ = [
     "dump_saved_plan",
     "find_format_comment",
     "has_changed_rules",
+    "migrate_accepted_failures",
+    "migrate_cell",
     "migrate_plan",
     "omit_former_defaults",
     "read_plan_format",

@@ -66,7 +66,8 @@ def migrate_from_format_1(tree: PlanNode, run_dir: Path) -> None:
         accept_gap(tree, GapCode.DURABILITY_NOT_TESTED)
     # These were only remarks of a check that passed.
     system = find_name(tree, "system")
-    if is_import_path(system) or (system != "zookeeper" and find_name(tree, "workload") == "tree"):
+    may_lack_indexes = is_import_path(system) or system == "toy"
+    if may_lack_indexes or (system != "zookeeper" and find_name(tree, "workload") == "tree"):
         accept_gap(tree, GapCode.LOGS_NOT_CHECKED)
     if workload and workload.child("level") and find_name(tree, "workload") == "register":
         accept_gap(tree, GapCode.SESSIONS_NOT_MOVED)

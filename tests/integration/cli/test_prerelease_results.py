@@ -18,11 +18,12 @@ from tests.support.paths import DATA, ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
-from weaklink.harness.plan.migration import FORMAT_VERSION, read_plan_format
+from weaklink.harness.plan.migration import FORMAT_LINE, FORMAT_VERSION, read_plan_format
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.matrix_record import load_matrices
 from weaklink.harness.results.run_directory import load_results
+from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.failures import load_examples
 
 RESULTS = Path("results")
@@ -107,6 +108,32 @@ def test_accepted_failure_stays_accepted() -> None:
     assert main(command) == EXIT_OK
     Path("stale.accepted.yaml").unlink()
     assert main(command) == EXIT_FAILED
+
+
+@pytest.mark.usefixtures("without_pages")
+def test_accepted_failure_of_a_matrix_applies_to_every_cell() -> None:
+    signature = load_results(find_run("matrix"))["signature"]
+    header = Path("stale.accepted.yaml").read_text().partition("\n")[0]
+    entries = json.dumps({"campaign_failures": [{"signature": signature, "reason": "known"}]})
+    path = Path("matrix.accepted.yaml")
+
+    def list_accepted(text: str, plan: str = "matrix.yaml") -> list[str]:
+        path.write_text(text)
+        return list(load_accepted(path, Path(plan)).select_reasons("nodes=3"))
+
+    assert not list_accepted(entries)
+    assert not list_accepted(f"{header}\n{entries}\n{FORMAT_LINE}")
+    assert not list_accepted(f"{header}\n{entries}", "stale.yaml")
+    assert list_accepted(f"{header}\n{entries}") == [signature]
+    command = ["chaos", "matrix.yaml", "--seed=1", "--max-time=0s", "--jobs=1"]
+    assert main(command) == EXIT_OK
+    path.unlink()
+    assert main(command) == EXIT_FAILED
+
+
+def test_failure_of_a_matrix_is_accepted_for_every_cell() -> None:
+    assert main(["accept", "matrix.yaml", "--reason=known"]) == EXIT_OK
+    assert load_accepted(Path("matrix.accepted.yaml")).select_reasons("nodes=3")
 
 
 def test_results_are_merged() -> None:

@@ -1,0 +1,40 @@
+"""The accepted failures of the prerelease, which did not tell the cells of a matrix apart."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.input_limits import MAX_YAML_BYTES
+from weaklink.harness.plan.migration.versions import find_format_comment, read_if_regular
+from weaklink.harness.plan.yaml_source import parse_yaml_file
+
+EVERY_CELL = "*"
+_FORMAT_1_HEADER = b"# Findings that do not fail a search."
+
+
+def migrate_accepted_failures(entries: Any, path: Path, plan_file: Path) -> None:
+    """Let the `campaign_failures` of the file `path` apply to the cells that they used to.
+
+    Release 0.1.0 wrote the same format, but named a cell whenever the plan had a matrix.
+    """
+    text = read_if_regular(path, MAX_YAML_BYTES)
+    if _FORMAT_1_HEADER not in text or find_format_comment(text) or not isinstance(entries, list):
+        return
+    mappings = [entry for entry in entries if isinstance(entry, dict)]
+    if mappings and not any("cell" in entry for entry in mappings) and _has_matrix(plan_file):
+        for entry in mappings:
+            entry["cell"] = EVERY_CELL
+
+
+def migrate_cell(cell: str, plan_file: Path, version: int) -> str:
+    """Return the cells that `cell` meant for a search of `plan_file` in the given format."""
+    return EVERY_CELL if version == 1 and not cell and _has_matrix(plan_file) else cell
+
+
+def _has_matrix(plan_file: Path) -> bool:
+    with suppress(UserError):  # Whatever reads the plan reports its errors.
+        return plan_file.is_file() and bool(parse_yaml_file(plan_file, {}, []).child("matrix"))
+    return False
