@@ -22,9 +22,9 @@ from msgspec.structs import replace
 from weaklink.harness.build.build import assemble_test
 from weaklink.harness.drivers.sim import simulator
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
-from weaklink.harness.drivers.sim.cluster import SimLink, SimNode
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.drivers.sim.fault_target import SimCluster
+from weaklink.harness.drivers.sim.state import SimLink, SimNode
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.state_machine import CompleteOp, ReportState, Send

@@ -7,8 +7,8 @@ from typing import Any
 
 from weaklink.harness.base.durations import US
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.drivers.sim.cluster import SimClient, SimNode
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import SimClient, SimNode
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.interfaces.driver import ClientFactory, DriverConfig

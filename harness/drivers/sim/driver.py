@@ -20,7 +20,6 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.drivers.sim.backlog_recorder import BacklogRecorder
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
-from weaklink.harness.drivers.sim.cluster import SimNetwork
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.liveness import ClusterInspector, LivenessMonitor
 from weaklink.harness.drivers.sim.metrics import collect_metrics
@@ -29,6 +28,7 @@ from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import SimNetwork
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import EVENT_LIMIT_F, Op, observation
 from weaklink.harness.interfaces.driver import (

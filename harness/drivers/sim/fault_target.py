@@ -7,12 +7,12 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import HOUR, MS, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
 from weaklink.harness.drivers.sim.message_costs import build_node_service_times
 from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import ServiceState, SimClock, SimEndpoint, SimNode
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.state_machine import (

@@ -9,8 +9,8 @@ from random import Random
 from typing import Any, NamedTuple, Protocol
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.drivers.sim.cluster import SimEndpoint, SimLink, SimNode
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import SimEndpoint, SimLink, SimNode
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Effect, Message
 from weaklink.harness.recording.recorded_steps import RecordedMessage

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.drivers.sim.cluster import SimNode
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import SimNode
 
 
 def collect_metrics(

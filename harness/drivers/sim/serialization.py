@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.drivers.sim.cluster import DiskWrite
+from weaklink.harness.drivers.sim.state import DiskWrite
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Effect, Send, SetTimer
 from weaklink.harness.interfaces.system import StateMachineSystem

@@ -22,7 +22,9 @@ from typing import Any
 from msgspec import msgpack
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.drivers.sim.cluster import (
+from weaklink.harness.drivers.sim.options import ResumeOrder
+from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
+from weaklink.harness.drivers.sim.state import (
     DiskWrite,
     ServiceState,
     SimEndpoint,
@@ -31,8 +33,6 @@ from weaklink.harness.drivers.sim.cluster import (
     SimNode,
     SimTimer,
 )
-from weaklink.harness.drivers.sim.options import ResumeOrder
-from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.state_machine import (

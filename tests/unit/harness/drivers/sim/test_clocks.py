@@ -7,8 +7,8 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.drivers.sim.cluster import SimClient, SimClock, SimNetwork
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import SimClient, SimClock, SimNetwork
 from weaklink.harness.interfaces.state_machine import SetTimer
 
 

@@ -10,16 +10,10 @@ from msgspec.structs import replace
 
 from tests.support.conformance import driver_conformance as conformance
 from tests.support.conformance.driver_conformance import ConformanceCheck, run_conformance_checks
-from weaklink.harness.drivers.sim.cluster import (
-    SimClient,
-    SimDisk,
-    SimEndpoint,
-    SimNetwork,
-    SimNode,
-)
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.fault_target import SimCluster
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.drivers.sim.state import SimClient, SimDisk, SimEndpoint, SimNetwork, SimNode
 from weaklink.nemesis.actions import ActionResult
 
 _original_apply_fault = SimNetwork.add
@@ -143,57 +137,57 @@ def _never_reject(*_: Any) -> str:
 
 SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_partition_drops_messages,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_clients_can_be_partitioned,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_delay_increases_latency,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_packet_loss_is_applied_and_counted,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_duplication_is_applied_and_counted,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _ignore_link_fault,
         conformance.check_reordering_is_applied_and_counted,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.add",
+        "harness.drivers.sim.state.SimNetwork.add",
         _apply_in_both_directions,
         conformance.check_one_way_partition_allows_reverse_traffic,
     ),
     (
-        "harness.drivers.sim.cluster.SimNetwork.heal",
+        "harness.drivers.sim.state.SimNetwork.heal",
         _heal_all_tags,
         conformance.check_link_faults_heal_independently,
     ),
     (
-        "harness.drivers.sim.cluster.SimDisk.sync",
+        "harness.drivers.sim.state.SimDisk.sync",
         _never_sync,
         conformance.check_acknowledged_writes_survive_kill,
     ),
     (
-        "harness.drivers.sim.cluster.SimDisk._apply",
+        "harness.drivers.sim.state.SimDisk._apply",
         _always_append,
         conformance.check_snapshot_replaces_earlier_records,
     ),
     (
-        "harness.drivers.sim.cluster.SimDisk._apply",
+        "harness.drivers.sim.state.SimDisk._apply",
         _always_append,
         conformance.check_compaction_preserves_records,
     ),
@@ -203,7 +197,7 @@ SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
         conformance.check_acknowledged_writes_survive_kill,
     ),
     (
-        "harness.drivers.sim.cluster.SimEndpoint.cancel_timers",
+        "harness.drivers.sim.state.SimEndpoint.cancel_timers",
         _keep_timers,
         conformance.check_kill_cancels_timers,
     ),
@@ -268,12 +262,12 @@ SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
         conformance.check_timers_ignore_clock_bumps,
     ),
     (
-        "harness.drivers.sim.cluster.SimDisk.lose_unsynced",
+        "harness.drivers.sim.state.SimDisk.lose_unsynced",
         _keep_unsynced_writes,
         conformance.check_power_failure_loses_only_unsynced_writes,
     ),
     (
-        "harness.drivers.sim.cluster.SimDisk.lose_unsynced",
+        "harness.drivers.sim.state.SimDisk.lose_unsynced",
         _keep_unsynced_writes,
         conformance.check_torn_write_is_discarded,
     ),
@@ -283,7 +277,7 @@ SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
         conformance.check_node_exits_on_full_disk,
     ),
     (
-        "harness.drivers.sim.cluster.SimDisk.load",
+        "harness.drivers.sim.state.SimDisk.load",
         _ignore_corrupt_record,
         conformance.check_corrupt_record_prevents_start,
     ),

@@ -9,7 +9,7 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.drivers.sim.cluster import DiskWrite, SimDisk
+from weaklink.harness.drivers.sim.state import DiskWrite, SimDisk
 from weaklink.harness.interfaces.state_machine import CompactWal, Persist, PersistSnapshot
 
 DISK_EFFECTS = st.lists(

@@ -6,7 +6,7 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.rng import random_stream
-from weaklink.harness.drivers.sim.cluster import SimClient, SimLink, SimNetwork, SimNode
+from weaklink.harness.drivers.sim.state import SimClient, SimLink, SimNetwork, SimNode
 from weaklink.nemesis.actions import CLIENTS, DropLinks, ShapeLinks
 
 
