@@ -109,6 +109,7 @@ IO_BOUNDARY = (
     "weaklink.apps.sweep.scenario.step_faults",
     "weaklink.apps.sweep.scenario.watcher",
     "weaklink.harness.search.shrink.saved_run",
+    "weaklink.harness.search.shrink.trials",
     "weaklink.apps.sweep.admission",
     "weaklink.apps.sweep.progress",
     "weaklink.apps.sweep.search",

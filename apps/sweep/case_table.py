@@ -15,7 +15,7 @@ from weaklink.apps.sweep.selection import CaseSelection
 from weaklink.apps.sweep.session_spec import CaseKind
 from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.results.run_directory import write_json
 
 

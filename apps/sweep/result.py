@@ -32,7 +32,8 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.report.text import junit
-from weaklink.harness.results.run_directory import safe_read_json, write_atomic, write_json
+from weaklink.harness.results.atomic_files import write_atomic
+from weaklink.harness.results.run_directory import safe_read_json, write_json
 from weaklink.harness.results.run_result import RunResult
 
 STATE_FILE = "sweep.json"

@@ -35,7 +35,7 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.executors.process_pool import imap_unordered
-from weaklink.harness.results.run_directory import write_atomic
+from weaklink.harness.results.atomic_files import write_atomic
 
 CLAIM_TIMEOUT_S = 900.0
 MAX_IDLE_CPU_PERCENT = 25

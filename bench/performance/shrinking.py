@@ -28,7 +28,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
 from weaklink.harness.build import build
 from weaklink.harness.build.seeded_bugs import without_bug
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.executors.process_pool import serve_tasks
-from weaklink.harness.results.run_directory import update_symlink
+from weaklink.harness.results.atomic_files import update_symlink
 
 # Maps a path, relative to the working directory, to a file's bytes or a symlink's target.
 FileContents = dict[str, bytes | str]

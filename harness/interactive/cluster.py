@@ -40,7 +40,7 @@ from weaklink.harness.interfaces.client_protocol import SupportsClientProtocol
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_protocols import SupportsOwnHosts
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.service_check import SIMULATED_MAX_DELAY
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan

@@ -17,6 +17,8 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
 
 MIN_RECOVERY_TIME = 5 * SECOND
+# How long a run waits for a simulated program, which may be in a long backoff or timeout.
+SIMULATED_MAX_DELAY = 600 * SECOND
 # How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
 SERVICE_TIMEOUT = 30 * SECOND
 START_TIMEOUT = 120 * SECOND  # The same for a program that has not served since its restart.

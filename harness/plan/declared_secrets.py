@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.options import OptionError
+from weaklink.harness.plan.dump import dump_plan, stable_field_path
 from weaklink.harness.plan.env_files import find_file_secrets
 from weaklink.harness.plan.redaction import is_redactable
-from weaklink.harness.plan.schema import Plan, dump_plan, stable_field_path
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import (
     MIN_SECRET_LENGTH,
     PlanNode,

@@ -33,8 +33,9 @@ from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.secret_names import is_secret_variable
 from weaklink.harness.history.op import ASSERTION_F, INVOKE, LOGGED_F, NEMESIS, Op
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.env_files import find_file_secrets
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 from weaklink.nemesis.catalog import EXEC

@@ -1,4 +1,4 @@
-"""The typed structure of a plan, and its serialization to YAML."""
+"""The typed structure of a plan."""
 
 from __future__ import annotations
 
@@ -71,19 +71,6 @@ MAX_NAME_LENGTH = 80
 RESERVED_NAMES = ("current", "latest", "index.html", "failures.json", "README.md", "matrices")
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
-# The keys that a saved plan has only if they are in use.
-_OMITTED_IF_EMPTY = (
-    "excluded_episodes",
-    "unavailable_episodes",
-    "burst_on_role_change",
-    "pinned_clients",
-    "route",
-    "wait_until_ready",
-    "refusals",
-    "limits",
-    "secrets",
-)
-_OMITTED_IF_NONE = ("rate", "recovery_time")
 
 
 class ComponentSpec(Struct, frozen=True):
@@ -747,86 +734,6 @@ def format_hosts(hosts: str | tuple[str, ...]) -> str:
     ('ssh://a, ssh://b', 'local')
     """
     return hosts if isinstance(hosts, str) else ", ".join(hosts)
-
-
-def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -> str:
-    """Serialize a plan to YAML that loads back to an equal plan.
-
-    Secrets keep their `${NAME}` variables; see `Plan.variables`.
-
-    Args:
-        plan: The plan.
-        compact: Omit the title, the description and all default values.
-        for_display: Omit the keys that are not meant for people. The plan may then be incomplete.
-    """
-    import yaml
-
-    from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
-
-    document = dump_options(plan, PlanDocument, omit_defaults=compact)
-    if not compact:
-        document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
-    omitted = [key for key in _OMITTED_IF_EMPTY if not getattr(plan, key)]
-    omitted += [key for key in _OMITTED_IF_NONE if getattr(plan, key) is None]
-    if plan.fuzz == NO_FUZZ_OPTIONS:
-        omitted.append("fuzz")
-    if compact:
-        omitted += ["title", "description"]
-    for key in omitted:
-        document.pop(key, None)
-    for section in plan.sections:
-        document |= section.dump(compact=compact)
-
-    ops = document.pop("ops", None)
-    document = _to_yaml_data(document, plan.variables)
-    generated_keys = [key for section in plan.sections for key in section.GENERATED_KEYS]
-    generated = {key: document.pop(key) for key in generated_keys if key in document}
-    footer = ""
-    if generated and not for_display:  # They are too long for the Python emitter.
-        fast_dumper = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
-        footer = yaml.dump(generated, Dumper=fast_dumper)
-    if ops is not None:  # Last, and one per line.
-        document["ops"] = [FlowMapping(_to_yaml_data(op, {})) for op in ops]
-    return format_yaml(document, width=100, flow_style=None if compact else False) + footer
-
-
-def stable_field_path(field: str) -> str:
-    """Return a form of a plan field's dotted path that survives rewriting the plan.
-
-    A fault's list index is removed, because shrinking reorders faults. All log patterns get the
-    path ".logs", because a single pattern is saved as a list. The result is used in the keys of
-    `Plan.variables`.
-
-    >>> stable_field_path(".nemesis.3.command.1")
-    '.nemesis.command.1'
-    >>> stable_field_path(".system.logs.forbid.0"), stable_field_path(".rate")
-    ('.logs', '.rate')
-    """
-    if re.search(r"\.logs(\.services\.[^.]+)?\.(forbid|allow)(\.\d+)?$", field):
-        return ".logs"
-    return re.sub(r"^\.nemesis\.\d+", ".nemesis", field)
-
-
-def _to_yaml_data(value: Any, variables: Mapping[tuple[str, str], str], field: str = "") -> Any:
-    """Convert part of a plan to plain data for a YAML file.
-
-    A value that came from a variable is written as its original `${NAME}` text. `variables` maps
-    `(field path, expanded value)` to that text, and `field` is the dotted path of `value` in the
-    plan.
-
-    Any other `${` is escaped as `$${`, so that it is not read back as a variable.
-    """
-    from weaklink.harness.plan.yaml_writer import QuotedString
-
-    if isinstance(value, Mapping):
-        return {str(k): _to_yaml_data(v, variables, f"{field}.{k}") for k, v in value.items()}
-    if isinstance(value, (list, tuple)):
-        return [_to_yaml_data(v, variables, f"{field}.{i}") for i, v in enumerate(value)]
-    if written := variables.get((stable_field_path(field), str(value))):
-        return QuotedString(written) if isinstance(value, str) else written
-    if isinstance(value, str):
-        return value.replace("${", "$${")
-    return value
 
 
 def find_tasks_by_package(plan: Plan) -> dict[str, str]:

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from weaklink.harness.base.literal_braces import protect_braces, restore_braces
 from weaklink.harness.base.secret_names import is_secret_variable
 from weaklink.harness.interfaces.system import is_import_path
-from weaklink.harness.plan.schema import Plan, list_implied_systems, stable_field_path
+from weaklink.harness.plan.dump import stable_field_path
+from weaklink.harness.plan.schema import Plan, list_implied_systems
 from weaklink.harness.plan.yaml_source import (
     MIN_SECRET_LENGTH,
     PlanNode,

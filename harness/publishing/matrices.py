@@ -16,6 +16,7 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.matrix.table import MatrixTable
+from weaklink.harness.results.atomic_files import exclusive_lock
 from weaklink.harness.results.campaign_stats import get_session_id
 from weaklink.harness.results.matrix_record import (
     PAGE_FILE,
@@ -26,7 +27,7 @@ from weaklink.harness.results.matrix_record import (
     load_matrix,
     save_matrix,
 )
-from weaklink.harness.results.run_directory import exclusive_lock, format_directory_name
+from weaklink.harness.results.run_directory import format_directory_name
 from weaklink.harness.results.run_result import RunResult
 
 

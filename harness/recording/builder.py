@@ -42,7 +42,7 @@ from weaklink.harness.recording.recording import (
     StateRecord,
     StepRecord,
 )
-from weaklink.harness.results.run_directory import write_atomic
+from weaklink.harness.results.atomic_files import write_atomic
 
 MAX_RECORDED_STEPS = 8_000
 MAX_RECORDING_BYTES = 2_500_000

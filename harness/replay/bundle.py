@@ -31,6 +31,7 @@ from weaklink.harness.base.sizes import format_size
 from weaklink.harness.drivers.vm.kernel_cache import CHANGES_DIRECTORY
 from weaklink.harness.drivers.vm.linux_source import LINUX_VERSION, UPSTREAM_URL
 from weaklink.harness.drivers.vm.recording import RECORDING_FILE, GuestRecording, decode_recording
+from weaklink.harness.results.atomic_files import open_atomic
 from weaklink.harness.results.campaign_stats import SESSION_ID_FILE
 from weaklink.harness.results.file_ownership import check_replaceable
 from weaklink.harness.results.run_directory import (
@@ -39,7 +40,6 @@ from weaklink.harness.results.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
     RESULTS_FILE,
-    open_atomic,
 )
 
 NOTICE_MEMBER = "weaklink-bundle.txt"

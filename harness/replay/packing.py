@@ -27,6 +27,7 @@ from weaklink.harness.drivers.vm.recording import (
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.replay.bundle import Bundle, creating_bundle, make_bundle_error, write_bundle
 from weaklink.harness.report.text.failure_report import replace_reproduce_command
+from weaklink.harness.results.atomic_files import update_symlink
 from weaklink.harness.results.file_ownership import (
     RUN_DIRECTORY_NAME,
     check_results_directory,
@@ -41,7 +42,6 @@ from weaklink.harness.results.run_directory import (
     load_results,
     load_saved_plan,
     serialize_result,
-    update_symlink,
     write_json,
 )
 from weaklink.harness.results.run_result import RunResult

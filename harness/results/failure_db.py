@@ -12,13 +12,13 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.results import campaign_stats
+from weaklink.harness.results.atomic_files import exclusive_lock
 from weaklink.harness.results.file_ownership import FAILURE_DATABASE, check_replaceable
 from weaklink.harness.results.matrix_record import delete_search_matrices, load_matrices
 from weaklink.harness.results.run_directory import (
     FAILURE_REPORT_FILE,
     SHRUNK_PLAN_FILE,
     delete_run_directory,
-    exclusive_lock,
     write_json,
 )
 from weaklink.harness.results.triage import (

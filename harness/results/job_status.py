@@ -27,6 +27,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.file_names import UNFINISHED_SUFFIX
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.base.text import join_with_conjunction
+from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.campaign_stats import (
     SESSION_ID_FILE,
     TALLIES_DIRECTORY,
@@ -34,7 +35,7 @@ from weaklink.harness.results.campaign_stats import (
     get_session_id,
     list_readable_tallies,
 )
-from weaklink.harness.results.run_directory import safe_read_json, write_atomic
+from weaklink.harness.results.run_directory import safe_read_json
 from weaklink.harness.results.triage import SessionSummary
 
 T = TypeVar("T")

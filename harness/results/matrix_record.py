@@ -20,12 +20,8 @@ from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
-from weaklink.harness.results.run_directory import (
-    exclusive_lock,
-    read_file_format,
-    safe_read_json,
-    write_json,
-)
+from weaklink.harness.results.atomic_files import exclusive_lock
+from weaklink.harness.results.run_directory import read_file_format, safe_read_json, write_json
 from weaklink.harness.results.run_result import RunResult
 
 MATRICES_DIRECTORY = "matrices"  # In results/, has a directory for each execution of a matrix.

@@ -24,7 +24,8 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log_patterns import ANSI_COLOR
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.results.run_directory import safe_read_bytes, safe_read_json, write_atomic
+from weaklink.harness.results.atomic_files import write_atomic
+from weaklink.harness.results.run_directory import safe_read_bytes, safe_read_json
 
 NODE_LOG_FILE = "node.log"  # In each node's directory.
 LOG_TIMES_FILE = "log-times.json"  # In the same directory.

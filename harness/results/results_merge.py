@@ -17,15 +17,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.results import campaign_stats, failure_db, matrix_record
+from weaklink.harness.results.atomic_files import open_atomic, write_atomic
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.results.run_directory import (
     PLAN_FILE,
     format_directory_name,
     iter_shareable_files,
-    open_atomic,
     safe_read_bytes,
     walk_files,
-    write_atomic,
 )
 from weaklink.harness.results.triage import (
     FAILURES_FILE,

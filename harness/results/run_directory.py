@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -40,6 +39,7 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.results.atomic_files import update_symlink, write_atomic
 from weaklink.harness.results.file_ownership import (
     ForeignFileError,
     check_results_directory,
@@ -543,30 +543,6 @@ def _is_run_link(link: Path) -> bool:
     return True
 
 
-@contextmanager
-def exclusive_lock(directory: Path) -> Iterator[None]:
-    """Hold an advisory lock on a directory, waiting for other processes to release it."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(descriptor)
-
-
-def update_symlink(link: Path, target: str) -> None:
-    """Create or replace a symbolic link atomically. `target` is relative to the link's directory.
-
-    Raises:
-        ForeignFileError: If `link` exists and is not a link to a run.
-    """
-    check_run_link(link)
-    temp_path = link.with_name(f".{link.name}.{os.getpid()}")
-    temp_path.unlink(missing_ok=True)
-    temp_path.symlink_to(target)
-    os.replace(temp_path, link)
-
-
 def format_directory_name(started: datetime) -> str:
     """Return the directory name for a run's start time, such as `20240229T180000.250+0100`."""
     millis = f"{started:%Y%m%dT%H%M%S}.{started.microsecond // 1000:03d}"
@@ -595,27 +571,3 @@ def create_unique_directory(parent: Path, started: datetime) -> Path:
 def write_json(path: Path, value: Any) -> None:
     """Write a value atomically as indented JSON."""
     write_atomic(path, msgspec.json.format(_ENCODER.encode(value), indent=2) + b"\n")
-
-
-def write_atomic(path: Path, content: bytes | str) -> None:
-    """Write a file with `open_atomic`."""
-    if isinstance(content, str):
-        content = content.encode("utf-8", "replace")
-    with open_atomic(path) as file:
-        file.write(content)
-
-
-@contextmanager
-def open_atomic(path: Path) -> Iterator[BinaryIO]:
-    """Open a new file, which is renamed over `path` if the block ends normally.
-
-    An existing symbolic link or hard link is replaced, and never written through.
-    """
-    temp_path = path.with_name(f".{path.name}.{os.getpid()}")
-    temp_path.unlink(missing_ok=True)
-    try:
-        with temp_path.open("xb") as file:  # Exclusive creation never follows a link.
-            yield file
-        os.replace(temp_path, path)
-    finally:
-        temp_path.unlink(missing_ok=True)

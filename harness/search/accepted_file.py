@@ -34,7 +34,7 @@ from weaklink.harness.plan.migration import (
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
-from weaklink.harness.results.run_directory import write_atomic
+from weaklink.harness.results.atomic_files import write_atomic
 
 _CELL_SEPARATOR = " for the cell "
 _HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"

@@ -31,7 +31,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import Driver
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.service_check import SIMULATED_MAX_DELAY
 
 
 class ApplicationAssembler(RunAssembler):

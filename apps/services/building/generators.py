@@ -13,8 +13,11 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.build.generators import GeneratorBuilder
 from weaklink.harness.generator.recovery import RecoveryObserver
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
-from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, RecoveryRule
+from weaklink.harness.interfaces.service_check import (
+    SERVICE_TIMEOUT,
+    SIMULATED_MAX_DELAY,
+    RecoveryRule,
+)
 from weaklink.harness.plan.schema import Plan
 
 

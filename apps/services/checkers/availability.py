@@ -42,7 +42,7 @@ from weaklink.checker.run.recovery import (
 from weaklink.harness.analysis.outages import Outage
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.history.history import History
-from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.service_check import SIMULATED_MAX_DELAY
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 
 _ROLLBACK_REMEDY = (

@@ -22,7 +22,7 @@ from weaklink.apps.services.properties.syntax import (
 )
 from weaklink.apps.services.stubs.query import StubQuery
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.service_check import SIMULATED_MAX_DELAY
 
 # A delay that has doubled throughout a fault of 35 s ends within this time after it.
 LIVE_LASTING_FAULT_WATCH = 60 * SECOND

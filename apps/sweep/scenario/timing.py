@@ -10,7 +10,7 @@ from weaklink.apps.plan_sections import ApplicationSection
 from weaklink.apps.services.properties.syntax import Property
 from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE_AFTER_FAULTS
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.interfaces.recovery_limits import SIMULATED_MAX_DELAY
+from weaklink.harness.interfaces.service_check import SIMULATED_MAX_DELAY
 from weaklink.harness.plan.schema import Plan
 
 QUIET_TIME = 150 * MS  # The least time for which a faulted request's effects must stay the same.

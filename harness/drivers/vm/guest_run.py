@@ -42,8 +42,9 @@ from weaklink.harness.interfaces.driver import (
     select_options,
 )
 from weaklink.harness.machine.installer.installation import CHANNEL_VARIABLE
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import RunDirectory
 
 GUEST_MAIN = "weaklink.harness.run.guest_main"

@@ -12,7 +12,8 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.file_names import SWEEPS_DIRECTORY
 from weaklink.harness.base.input_limits import MAX_YAML_BYTES
 from weaklink.harness.base.text import strip_control_chars
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import Plan
 
 FORMAT_VERSION = 2
 OLDEST_FORMAT = 1  # Files without a version have version 0, which was never released.

@@ -21,6 +21,7 @@ from weaklink.harness.report.matrix.figures import get_longest_outage
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.plots.matrix import plot_matrix
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
+from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.matrix_record import (
     CSV_FILE,
     PAGE_FILE,
@@ -28,7 +29,6 @@ from weaklink.harness.results.matrix_record import (
     MatrixRecord,
     MatrixRun,
 )
-from weaklink.harness.results.run_directory import write_atomic
 
 MAX_LISTED_RUNS = 10  # For each cell. The CSV file has all of them.
 _SIGNED_NUMBER = re.compile(r"[+-]\d+(\.\d+)?")

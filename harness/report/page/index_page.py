@@ -34,6 +34,7 @@ from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
+from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
 from weaklink.harness.results.file_ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.results.headlines import capitalize_sentence, first_clause
@@ -43,7 +44,6 @@ from weaklink.harness.results.run_directory import (
     FAILURE_JSON_FILE,
     find_first_plot,
     safe_read_json,
-    write_atomic,
 )
 from weaklink.harness.results.triage import (
     ACCEPTED,

@@ -16,8 +16,9 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.machine.installer.spec import format_packages
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.matrix_labels import format_cell
-from weaklink.harness.plan.schema import dump_plan, format_hosts
+from weaklink.harness.plan.schema import format_hosts
 from weaklink.harness.recording.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import (
@@ -56,10 +57,11 @@ from weaklink.harness.report.text.verdicts import (
     summarize_verdicts,
 )
 from weaklink.harness.report.text.warnings import describe_seeded_bugs
+from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.headlines import describe_outcome
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
-from weaklink.harness.results.run_directory import safe_read_bytes, write_atomic
+from weaklink.harness.results.run_directory import safe_read_bytes
 from weaklink.nemesis.recorded.episodes import find_episodes
 
 PAGE_FILE = "report.html"

@@ -53,7 +53,7 @@ def use_plot_style() -> Iterator[None]:
 
 def save_figure(figure: Figure, path: Path) -> None:
     """Save a figure as SVG at `path`, and as PNG with the same stem."""
-    from weaklink.harness.results.run_directory import write_atomic  # `check` needs no store.
+    from weaklink.harness.results.atomic_files import write_atomic  # `check` needs no store.
 
     buffer = BytesIO()
     figure.savefig(buffer, format="svg", metadata=_SVG_METADATA)

@@ -30,7 +30,7 @@ from weaklink.harness.report.plots.shapes import (
     TextShape,
 )
 from weaklink.harness.report.plots.svg import format_svg_element, format_svg_file
-from weaklink.harness.results.run_directory import write_atomic
+from weaklink.harness.results.atomic_files import write_atomic
 
 _TEXT_CLEARANCE = 2.5
 _CORNER_RADIUS = 3.0

@@ -34,8 +34,8 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH
 from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.migration import FORMAT_VERSION
-from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.proof_text import format_op_label
@@ -61,6 +61,7 @@ from weaklink.harness.report.text.log_selection import select_lines_around, sele
 from weaklink.harness.report.text.stacks import ReportedStacks, select_stacks
 from weaklink.harness.report.text.warnings import describe_seeded_bugs, has_invariant_violation
 from weaklink.harness.results import attribution as blame
+from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.attribution import FailureAttribution
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
@@ -81,7 +82,6 @@ from weaklink.harness.results.run_directory import (
     SHRUNK_PLAN_FILE,
     find_first_plot,
     safe_read_json,
-    write_atomic,
     write_json,
 )
 from weaklink.harness.results.run_evidence import RunEvidence

@@ -1,5 +1,6 @@
 """Find a smaller plan that reproduces a failure.
 
-`saved_run` is `weaklink shrink`: it loads a saved run, executes the candidates, and saves the
-result. `shrinker` chooses the candidates, without I/O. The other modules are its passes.
+`saved_run` is `weaklink shrink`: it loads a saved run, and confirms and saves the smallest plan.
+`shrinker` chooses the candidates without I/O, and `trials` runs them. The other modules are the
+shrinker's passes.
 """

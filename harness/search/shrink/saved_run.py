@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 import os
-import signal
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from random import Random
-from typing import Any, NoReturn
 
 from msgspec import Struct, convert
 from msgspec.json import decode
 from msgspec.structs import replace
 
-from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import InfrastructureError, UserError
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import build
@@ -30,7 +26,6 @@ from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDir
 from weaklink.harness.executors.execution import as_run_result, run_catching_errors
 from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.overrides import PlanOverrides
@@ -38,13 +33,9 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import refresh_index
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
+from weaklink.harness.results.atomic_files import update_symlink, write_atomic
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
-from weaklink.harness.results.outcomes import (
-    CheckOutcome,
-    Expectations,
-    failure_signatures,
-    get_expected_verdict,
-)
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.repro_command import format_repro_command
 from weaklink.harness.results.run_directory import (
     CHOICES_FILE,
@@ -54,32 +45,27 @@ from weaklink.harness.results.run_directory import (
     load_results,
     load_run,
     safe_read_bytes,
-    update_symlink,
-    write_atomic,
 )
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.harness.run.options import Retention, RunOptions
-from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.schedule_choices import shrink_schedule_choices
 from weaklink.harness.search.shrink.shrinker import describe_removals, shrink_run
+from weaklink.harness.search.shrink.trials import (
+    GuestTrialRunner,
+    TrialRunner,
+    list_unexpected_signatures,
+    locate_failure,
+)
 from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S = 10.0
 TRIAL_TIMEOUT_FACTOR = 20
-# How often in a row a live plan must fail again, to replace a plan that was already shrunk.
-MIN_LIVE_REPEATS = 2
-MAX_LIVE_REPEATS = 4
-# How many seeds a candidate gets with the driver `vm`, where any change may alter the schedule.
-MIN_GUEST_SEEDS = 2
-MAX_GUEST_SEEDS = 5
-# Shrinking ends if this many trials cannot start, and none could.
-MAX_FAILED_STARTS = 3
 CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run, if time allows.
 CONFIRMATION_TIME_FRACTION = 1 / 3  # The most time that is reserved for those runs.
 # The fraction of the time that is reserved for shrinking the schedule of simulated programs.
@@ -88,31 +74,6 @@ SCHEDULE_TIME_FRACTION = 0.4
 # A campaign has a deadline, and gives the shrinker at most half of the remaining time.
 MAX_SLOWDOWN = 10
 MAX_CAMPAIGN_SLOWDOWN = 2
-
-
-class _TrialTimeout(BaseException):
-    """A trial timed out. Derived from BaseException so that a run's handlers do not catch it."""
-
-
-@contextmanager
-def _alarm_timeout(timeout_s: float) -> Iterator[None]:
-    """Raise _TrialTimeout in the block after `timeout_s` seconds.
-
-    A shrunk plan may never finish; for example, a client with a single node may retry forever.
-    """
-
-    def on_alarm(*_: object) -> NoReturn:
-        raise _TrialTimeout
-
-    old_handler = signal.signal(signal.SIGALRM, on_alarm)
-    # Repeat every second, in case the exception is swallowed.
-    old_timer = signal.setitimer(signal.ITIMER_REAL, timeout_s, 1.0)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, old_handler)
-        signal.setitimer(signal.ITIMER_REAL, *old_timer)  # The caller's timer, such as a test's.
 
 
 class ShrinkResult(Struct, frozen=True):
@@ -224,7 +185,7 @@ def shrink_saved_run(
     plan_time_fraction = 1 - SCHEDULE_TIME_FRACTION if has_schedule else 1
 
     original = _load_original_failure(target_plan, stored, signature)
-    runner_class = _GuestTrialRunner if plan.driver is DriverMode.VM else _TrialRunner
+    runner_class = GuestTrialRunner if plan.driver is DriverMode.VM else TrialRunner
     trials = runner_class(
         signature,
         original,
@@ -344,24 +305,9 @@ def _load_original_failure(
     all_checkers = build.assemble_test(replace(plan, stop_on="")).checkers
     checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
     results = CheckSuite(checkers, stored.history).explain(findings_only=True)
-    return _make_failing_run(
+    return locate_failure(
         plan, stored.history, results, stored.results.get("metrics", {}), signature
     )
-
-
-def _make_failing_run(
-    plan: Plan,
-    history: History,
-    results: Mapping[str, CheckResult],
-    metrics: Mapping[str, Any],
-    signature: FailureSignature,
-) -> FailingRun:
-    """Convert a run's history and check results into the form that the shrinker works with."""
-    result = results.get(signature.check)
-    stop_time = metrics.get("simulated_end") if signature.check == "invariants" else None
-    run = make_failing_run(plan, history, result, stop_time)
-    load_codes = (FindingCode.LATENCY_TOO_HIGH, FindingCode.THROUGHPUT_TOO_LOW)
-    return replace(run, depends_on_load=signature.code in load_codes)
 
 
 def _select_target_failure(
@@ -382,32 +328,16 @@ def _select_target_failure(
         name: outcome for name, outcome in outcomes.items() if outcome.verdict == Verdict.INVALID
     }
     for target_plan in (plan, replace(plan, expect={})):
-        if signatures := _unexpected_signatures(invalid, target_plan.expect):
+        if signatures := list_unexpected_signatures(invalid, target_plan.expect):
             return target_plan, signatures[0]
     raise UserError(f"{run_dir}: no check of this run is invalid, so there is no failure to shrink")
-
-
-def _unexpected_signatures(
-    results: Mapping[str, CheckOutcome], expect: Expectations
-) -> tuple[FailureSignature, ...]:
-    """Return an identifying signature for each unexpected failure in `results`.
-
-    `results` has a run's check outcomes by name. `expect` has the verdicts that a plan expects, by
-    check name. A failure is unexpected if the check's verdict differs from the expected one.
-    """
-    return failure_signatures(
-        {
-            name: replace(outcome, expected=get_expected_verdict(name, expect))
-            for name, outcome in results.items()
-        }
-    )
 
 
 def _confirm_shrunk_plan(
     plan: Plan,
     repro_command: str,
     results_dir: Path,
-    trials: _TrialRunner,
+    trials: TrialRunner,
     has_time_left: Callable[[], bool],
 ) -> tuple[RunResult, int, int]:
     """Rerun a shrunk plan to confirm that it still shows the original failure.
@@ -479,170 +409,3 @@ def _count_faults(plan: Plan, outcome: RunResult) -> int:
 
 def _format_size(fault_count: int, op_count: int) -> str:
     return f"{pluralize(fault_count, 'fault')} and {pluralize(op_count, 'operation')}"
-
-
-class _TrialRunner:
-    """The shrinker's test function: runs candidate plans and looks for the original failure.
-
-    A run that is larger than the original is rejected. This can happen because clients complete
-    more operations when a fault is removed.
-
-    `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time of
-    each trial run. A live trial is repeated only while `has_time_left` returns True. `saved_expect`
-    is the `expect` with which the shrunk plan will be saved.
-
-    Attributes:
-        best: The smallest failing run so far.
-        run_count: The number of runs so far.
-        accepted_failures: As in `RunOptions`.
-    """
-
-    def __init__(
-        self,
-        signature: FailureSignature,
-        original: FailingRun,
-        *,
-        timeout_s: float,
-        saved_expect: Mapping[str, Any] = {},
-        accepted_failures: Mapping[str, str] = {},
-        has_time_left: Callable[[], bool] = lambda: True,
-    ) -> None:
-        self._has_time_left = has_time_left
-        self._signature = signature
-        self._timeout_s = timeout_s
-        self._saved_expect = saved_expect
-        self._original = self.best = original
-        self._required_repeats = MIN_LIVE_REPEATS
-        self._failed_starts = 0
-        self._has_finished_run = False
-        self.run_count = 0
-        self.accepted_failures = accepted_failures
-
-    def __call__(self, plan: Plan) -> FailingRun | None:
-        """Run a candidate plan, and return the run if it reproduces the failure being shrunk.
-
-        Return None otherwise, or if the run is larger than the original. A live plan must also
-        improve on the best one, and fail again.
-        """
-        run = (
-            self._run_skipping_recovery(plan)
-            if self._fails_before_recovery()
-            else self.run_once(plan)
-        )
-        if run is None or not self._original.can_shrink_to(run.fault_count, run.op_count):
-            return None
-        is_live = not plan.driver.is_simulated
-        if is_live and (run.size > self.best.size or not self._fails_again(plan)):
-            return None
-        self.best = min(run, self.best, key=lambda run: run.size)
-        return run
-
-    def _fails_again(self, plan: Plan) -> bool:
-        """Return whether a live plan that has just failed does so often enough to be kept.
-
-        The original may fail rarely itself, so the first reduction needs only one more failure in
-        two runs, if there is time for them. Later ones must fail every time, and more often after
-        each fluke. Otherwise, one of many attempts would yield a tiny plan that rarely fails.
-        """
-        if self.best is self._original:
-            return any(not self._has_time_left() or self.run_once(plan) for _ in range(2))
-        for _ in range(self._required_repeats):
-            if not self._has_time_left():
-                return False
-            if self.run_once(plan) is None:
-                self._required_repeats = min(MAX_LIVE_REPEATS, self._required_repeats + 1)
-                return False
-        return True
-
-    def _fails_before_recovery(self) -> bool:
-        """Return whether the smallest failing run so far fails before its recovery phase.
-
-        The recovery phase follows the plan's time limit, and heals all faults. The result is always
-        False for a run that is not simulated.
-        """
-        best = self.best
-        is_early = best.failure_time is not None and best.failure_time <= best.plan.time_limit
-        return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
-
-    def _run_skipping_recovery(self, plan: Plan) -> FailingRun | None:
-        """Run a candidate plan, and return the run if it shows the failure being shrunk.
-
-        Return None if it does not. To save time, the plan first runs without its final recovery
-        phase. If the failure appears, the plan runs again in full, because the final reads may have
-        caused it only by starting early.
-        """
-        run = self.run_once(
-            replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
-        )
-        return run and self.run_once(plan)
-
-    def run_once(self, plan: Plan) -> FailingRun | None:
-        """Run a plan without saving files. Return None unless it shows the failure being shrunk.
-
-        Raises:
-            InfrastructureError: If this machine seems unable to run any candidate, for example
-                because the program under test is missing.
-        """
-        self.run_count += 1
-        captured: list[tuple[History, Mapping[str, CheckResult]]] = []
-        try:
-            is_live = not plan.driver.is_simulated
-            with ScratchDirectory() if is_live else _alarm_timeout(self._timeout_s) as scratch_dir:
-                outcome = run_plan(
-                    plan,
-                    RunOptions(
-                        results_dir=scratch_dir,
-                        retention=Retention.NONE,
-                        findings_only=True,
-                        accepted_failures=self.accepted_failures,
-                        on_checked=lambda history, results: captured.append((history, results)),
-                    ),
-                )
-        except InfrastructureError:
-            self._failed_starts += 1
-            if self._failed_starts >= MAX_FAILED_STARTS and not self._has_finished_run:
-                raise
-            return None
-        except (Exception, SystemExit, _TrialTimeout):  # The candidate is discarded.
-            return None  # The candidate is invalid, or the system cannot run it.
-        self._has_finished_run = True
-        if not self.reproduces_failure(outcome):
-            return None
-        return _make_failing_run(plan, *captured[0], outcome.metrics, self._signature)
-
-    def reproduces_failure(self, outcome: RunResult) -> bool:
-        """Return whether the run `outcome` shows the failure that is being shrunk.
-
-        Verdicts are compared with the expectations of the original plan. The expectations of the
-        run's own plan are ignored.
-        """
-        return self._signature in _unexpected_signatures(
-            outcome.results, self._original.plan.expect
-        )
-
-
-class _GuestTrialRunner(_TrialRunner):
-    """The shrinker's test function for the driver `vm`.
-
-    A plan that has failed once always does, so no trial is repeated. But a candidate may have
-    another schedule than the run that it was derived from, so it gets several seeds.
-    """
-
-    _seed_count = MIN_GUEST_SEEDS
-
-    def __call__(self, plan: Plan) -> FailingRun | None:
-        """Run a candidate with its own seed and then with others, and return the first failure."""
-        # The guest reads the whole plan, so the trial must have the very text that is saved.
-        plan = replace(plan, expect=self._saved_expect)
-        rng = Random(self.run_count)
-        for attempt in range(1, self._seed_count + 1):
-            run = self.run_once(plan)
-            if run and self._original.can_shrink_to(run.fault_count, run.op_count):
-                if attempt == self._seed_count:  # This failure may be too rare for so few seeds.
-                    self._seed_count = min(MAX_GUEST_SEEDS, self._seed_count + 1)
-                self.best = min(run, self.best, key=lambda run: run.size)
-                return run
-            if not self._has_time_left():
-                break
-            plan = replace(plan, seed=plan.seed + rng.randrange(1, 1000))
-        return None

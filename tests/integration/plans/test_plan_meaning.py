@@ -23,7 +23,8 @@ from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
-from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.report.text.verdicts import AUXILIARY_CHECKS
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

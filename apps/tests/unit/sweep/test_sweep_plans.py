@@ -16,8 +16,9 @@ from weaklink.apps.sweep.plan_loader import load_sweep_plan
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.build.build import assemble_test, build_plan, load_plan
 from weaklink.harness.build.plan_loader import build_plans
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.overrides import PlanOverrides
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 
 COMMAND = ["sh", "-c", 'curl ${BASE_URL} $${A} {api} -d \'{"a": {"b": 1}}\' {{x}}', "010", "no", ""]
 PROGRAM = 'system: {command: [python3, api.py, "{client}"]}\n'

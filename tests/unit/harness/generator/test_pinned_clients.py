@@ -13,7 +13,7 @@ from weaklink.harness.build import build
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INVOKE, Op
-from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.plan.dump import dump_plan
 
 PLAN = {
     "name": "x",

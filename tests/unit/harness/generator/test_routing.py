@@ -17,7 +17,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.routing import RoutingGenerator
 from weaklink.harness.history.op import Op, invoke, observation
 from weaklink.harness.interfaces.driver import InvokeCommand
-from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.plan.dump import dump_plan
 
 PLAN = {"name": "x", "system": "raft", "workload": "register"}
 WRITE = invoke("write", 1)

@@ -9,16 +9,17 @@ import pytest
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.build import components
-from weaklink.harness.interfaces import external_system as external
+from weaklink.harness.interfaces import external_protocols, external_system as external
 from weaklink.harness.interfaces.driver import SystemSpec, select_driver
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import StateMachineSystem, System
 
-NODE = external.NodeAddress("n1", "10.0.0.1", {"client": 7000})
+NODE = NodeAddress("n1", "10.0.0.1", {"client": 7000})
 PROTOCOLS = {
     name.removeprefix("Supports"): protocol
-    for name, protocol in vars(external).items()
+    for name, protocol in vars(external_protocols).items()
     if name.startswith("Supports")
 }
 PROGRAM = {"command": ["server", "{client}"], "client": {"http": {"read": {"get": "/{key}"}}}}
@@ -79,9 +80,9 @@ def test_adapter_needs_only_launch_and_open_client() -> None:
     assert external.ExternalSystem.__abstractmethods__ == {"launch", "open_client"}
     assert implemented_protocols(adapter) == set()
     assert not adapter.reports_state
-    assert asyncio.run(external.check_ready(adapter, NODE)) is True
-    assert asyncio.run(external.fetch_role(adapter, NODE)) is None
-    assert asyncio.run(external.fetch_state(adapter, NODE)) is None
+    assert asyncio.run(external_protocols.check_ready(adapter, NODE)) is True
+    assert asyncio.run(external_protocols.fetch_role(adapter, NODE)) is None
+    assert asyncio.run(external_protocols.fetch_state(adapter, NODE)) is None
     assert adapter.url_placeholders({"n1": NODE}) == {"n1": "10.0.0.1:7000"}
 
 

@@ -15,9 +15,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.build.plan_loader import load_cells
 from weaklink.harness.cli.definitions.running import run as run_command
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import PlanDraft
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import format_repro_command
 
 VARIABLES = {"PLAN_WORKLOAD": "set", "PLAN_DELAY": "7ms"}

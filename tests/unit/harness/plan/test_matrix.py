@@ -13,9 +13,10 @@ from weaklink.harness.base.options import OptionCode
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.lookup import find_plans_for_system
 from weaklink.harness.plan.overrides import PlanOverrides
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import format_repro_command
 
 PLAN = Path("plan.yaml")

@@ -14,15 +14,10 @@ from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.service_time import ServiceTimes
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.parser import PlanDraft, read_plan
-from weaklink.harness.plan.schema import (
-    ComponentSpec,
-    Plan,
-    Thresholds,
-    dump_plan,
-    list_package_names,
-)
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, list_package_names
 from weaklink.harness.results.history_loader import load as load_history
 
 BUNDLED_PLANS = bundled_system_plans()

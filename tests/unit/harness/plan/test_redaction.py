@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, PlanError, truncate_middle
 from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, invoke, observation
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.run.driving import OpRecorder
 

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
 from tests.support.texts import generate_text
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.migration import FORMAT_VERSION, dump_saved_plan, read_plan_format
 from weaklink.harness.plan.parser import PlanDraft, read_plan
-from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.search.accepted_file import (
     AcceptedFile,
     CampaignFailure,

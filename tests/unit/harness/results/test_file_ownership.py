@@ -12,16 +12,13 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.report.text import junit
 from weaklink.harness.results import failure_db
+from weaklink.harness.results.atomic_files import update_symlink
 from weaklink.harness.results.file_ownership import (
     ForeignFileError,
     check_report_files,
     check_results_directory,
 )
-from weaklink.harness.results.run_directory import (
-    create_run_directory,
-    delete_run_directory,
-    update_symlink,
-)
+from weaklink.harness.results.run_directory import create_run_directory, delete_run_directory
 
 PLAN = {"name": "p", "system": "toy", "workload": "register"}
 # The beginnings of the files that commit 14927e07 wrote.

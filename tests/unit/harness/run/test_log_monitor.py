@@ -18,7 +18,8 @@ from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.interfaces.driver import SystemSpec
 from weaklink.harness.interfaces.node_address import NodeAddress
-from weaklink.harness.plan.schema import LogRules, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.run.log_monitor import MAX_REREAD_BYTES, LogMonitor, find_forbidden_lines
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan

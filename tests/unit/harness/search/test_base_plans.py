@@ -16,8 +16,9 @@ from weaklink.harness.build.plan_loader import find_searched_path
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.machine.doctor import host_probes
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.overrides import PlanOverrides
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.accepted_file import get_accepted_path
 from weaklink.harness.search.api import fuzz
 from weaklink.harness.search.base_plans import exclude_unavailable_faults, load_base_plans

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
-from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_directory import SHRUNK_PLAN_FILE
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import FAILURES_FILE

@@ -11,7 +11,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import build_plan, load_plan
 from weaklink.harness.build.describe.plan_description import describe_plan
 from weaklink.harness.machine.doctor import host_probes
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_fault_type
 from weaklink.nemesis.episodes.standard import list_standard_episodes

@@ -15,7 +15,8 @@ from tests.unit.harness.build.test_validation import (
 )
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_built_plan, load_plan
-from weaklink.harness.plan.schema import ComponentSpec, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import ComponentSpec
 
 PROPERTY = "properties: [{name: it is up, always: {get: /, expect: not_empty}}]\n"
 

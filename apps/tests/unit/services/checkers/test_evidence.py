@@ -13,7 +13,8 @@ from tests.unit.nemesis.recorded.test_intervals import nemesis_op
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.check.recheck import build_recheck_checkers
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import Plan
 
 ORDER = {"post": "/orders", "json": {"id": "{unique}"}}
 PAY = {"post": "/orders/{order.id}/payment"}

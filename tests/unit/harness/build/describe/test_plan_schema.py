@@ -22,8 +22,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.describe.plan_schema import plan_json_schema
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.parser import PlanDraft, expand_matrix, read_plan
-from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 
 SCHEMA_FILE = ROOT / "docs" / "reference" / "plan.schema.json"

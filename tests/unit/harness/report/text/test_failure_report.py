@@ -26,8 +26,9 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.lookup import find_bundled_plan
-from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.text import failure_report
 from weaklink.harness.report.text.failure_report import (

@@ -16,7 +16,8 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.interfaces.system import plugin
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.failures import is_covered_by
 from weaklink.harness.search.random_plans import boundary_values, generate_plan
 from weaklink.harness.search.random_plans.cluster_config import list_fuzzable_settings

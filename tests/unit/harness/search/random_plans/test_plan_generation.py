@@ -13,8 +13,9 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import find_plan_errors
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.lookup import find_bundled_plan
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans

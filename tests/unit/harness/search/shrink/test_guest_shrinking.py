@@ -20,8 +20,8 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.shrink.explicit_faults import get_targets
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
 from weaklink.harness.search.shrink.plan_times import get_fault_end, get_fault_start
-from weaklink.harness.search.shrink.saved_run import _GuestTrialRunner
 from weaklink.harness.search.shrink.shrinker import shrink_run
+from weaklink.harness.search.shrink.trials import GuestTrialRunner
 from weaklink.nemesis.targets import list_names
 
 RACE_TIME = 6 * SECOND
@@ -90,7 +90,7 @@ def test_error_is_raised_only_if_no_candidate_can_run(
 ) -> None:
     original = run_fake_guest(load_plan(PLAN))
     assert original
-    trials = _GuestTrialRunner("", original, timeout_s=1)
+    trials = GuestTrialRunner("", original, timeout_s=1)
 
     def run_plan(*_: object) -> SimpleNamespace:
         if trials.run_count > finished_runs:
@@ -99,7 +99,7 @@ def test_error_is_raised_only_if_no_candidate_can_run(
             )
         return SimpleNamespace(results={})
 
-    monkeypatch.setattr("weaklink.harness.search.shrink.saved_run.run_plan", run_plan)
+    monkeypatch.setattr("weaklink.harness.search.shrink.trials.run_plan", run_plan)
     with nullcontext() if finished_runs else pytest.raises(InfrastructureError, match="server"):
         for _ in range(5):
             assert trials(original.plan) is None
@@ -111,7 +111,7 @@ def test_result_is_the_exact_plan_that_failed_once(failing_attempt: int) -> None
     assert original
     tried: list[Plan] = []
 
-    class FakeTrialRunner(_GuestTrialRunner):
+    class FakeTrialRunner(GuestTrialRunner):
         def run_once(self, plan: Plan) -> FailingRun | None:
             tried.append(plan)
             return run_fake_guest(plan) if len(tried) == failing_attempt else None
@@ -130,7 +130,7 @@ def test_rare_failure_gets_more_seeds() -> None:
     assert original
     rng = Random(0)
 
-    class FakeTrialRunner(_GuestTrialRunner):
+    class FakeTrialRunner(GuestTrialRunner):
         def run_once(self, plan: Plan) -> FailingRun | None:
             return original if rng.random() < 0.3 else None
 

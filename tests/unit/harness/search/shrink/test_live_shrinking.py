@@ -20,8 +20,9 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
-from weaklink.harness.search.shrink.saved_run import _TrialRunner, choose_time_limit
+from weaklink.harness.search.shrink.saved_run import choose_time_limit
 from weaklink.harness.search.shrink.shrinker import shrink_run
+from weaklink.harness.search.shrink.trials import TrialRunner
 from weaklink.nemesis.actions import TRIGGER_NODE
 
 BASE = {"system": "raft", "driver": "live", "workload": "register", "time_limit": "62s"}
@@ -111,7 +112,7 @@ def test_many_attempts_rarely_replace_a_reliable_plan_with_a_flaky_one() -> None
     assert original
     rng = Random(0)
 
-    class FakeTrialRunner(_TrialRunner):
+    class FakeTrialRunner(TrialRunner):
         def run_once(self, plan: Plan) -> FailingRun | None:
             fails = plan is not flaky or rng.random() < 0.2
             return fake_run(plan, set(), is_latent=True) if fails else None

@@ -25,7 +25,8 @@ from weaklink.harness.executors.execution import run_catching_errors
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.outcomes import failure_signatures
 from weaklink.harness.results.run_directory import load_run
 from weaklink.harness.results.signature import FailureSignature
@@ -37,6 +38,7 @@ from weaklink.harness.search.shrink.explicit_faults import extract_applied_fault
 from weaklink.harness.search.shrink.explicit_ops import make_ops_explicit
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.shrinker import shrink_run
+from weaklink.harness.search.shrink.trials import TrialRunner, locate_failure
 
 FAULTS = [
     {
@@ -95,13 +97,13 @@ def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -
     assert summaries[0] == summaries[1] and len(summaries[0]) > 500
 
 
-def start_shrinking(plan: Plan) -> tuple[FailingRun, saved_run._TrialRunner]:
+def start_shrinking(plan: Plan) -> tuple[FailingRun, TrialRunner]:
     """Run a failing plan, and return the run and a runner that looks for the same failure."""
     captured: list[tuple[History, Mapping[str, CheckResult]]] = []
     result = run_plan(plan, RunOptions(on_checked=lambda *args: captured.append(args)))
     signature = failure_signatures(result.results)[0]
-    first = saved_run._make_failing_run(plan, *captured[0], result.metrics, signature)
-    return first, saved_run._TrialRunner(signature, first, timeout_s=600)
+    first = locate_failure(plan, *captured[0], result.metrics, signature)
+    return first, TrialRunner(signature, first, timeout_s=600)
 
 
 def run_history(plan: Plan) -> History:
@@ -244,9 +246,11 @@ def test_candidate_with_more_faults_or_operations_is_rejected(faults: int, ops: 
 def test_candidate_that_hangs_does_not_reproduce_the_failure(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(saved_run, "run_plan", lambda *_, **__: time.sleep(600))
+    monkeypatch.setattr(
+        "weaklink.harness.search.shrink.trials.run_plan", lambda *_, **__: time.sleep(600)
+    )
     plan = load_plan({"system": "toy", "workload": "register"})
-    assert saved_run._TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
+    assert TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
 
 
 @pytest.mark.slow
@@ -310,6 +314,6 @@ def test_trial_must_fail_with_the_recovery_phase_too(monkeypatch: pytest.MonkeyP
     plan = load_plan({"system": "toy", "workload": "register"})
     failure = FailingRun(plan, History([]), 0, failure_time=1)
     signature = FailureSignature("invariants", Verdict.INVALID, "warm-up")
-    trials = saved_run._TrialRunner(signature, failure, timeout_s=600)
+    trials = TrialRunner(signature, failure, timeout_s=600)
     monkeypatch.setattr(trials, "run_once", lambda tried: None if tried == plan else failure)
     assert trials(plan) is None
