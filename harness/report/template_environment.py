@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from weaklink.harness.base.durations import format_time
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.report.text.markdown import (
     escape_markdown,
@@ -39,6 +40,7 @@ def create_jinja_env(*more_directories: Path) -> Environment:
         lstrip_blocks=True,
         finalize=lambda value: strip_control_chars(value) if type(value) is str else value,
     )
+    env.globals["FileKind"] = FileKind
     env.filters["figure"] = format_metric
     env.filters["heading"] = remove_backticks
     env.filters["grid"] = tabulate_records

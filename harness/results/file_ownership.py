@@ -1,7 +1,8 @@
 """Recognize the files that Weaklink wrote, so that it never replaces any others.
 
-Files are recognized by their contents. A results directory that was copied, restored from a CI
-cache or written by an earlier version therefore stays usable.
+Each report, page and plot begins with the marker of its `FileKind`. A results directory that was
+copied or restored from a CI cache therefore stays usable. The files that Weaklink reads again, the
+failure database and bundles, are recognized by their formats.
 """
 
 from __future__ import annotations
@@ -15,21 +16,17 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX, RUN_LOG_FILE, UNFINISHED_SUFFIX
 
-HEAD_BYTES = 1024
 RUN_DIRECTORY_NAME = re.compile(r"\d{8}T\d{6}\.\d{3}[-+\d]*")
-# What each kind of file has within its first HEAD_BYTES.
-INDEX_PAGE = re.compile(rb'initial-scale=1">\s*<title>Weaklink: ')
 FAILURE_DATABASE = re.compile(rb'\A\{\s*(\}\s*\Z|".*?":\s*\{\s*"first":|".{900})', re.DOTALL)
-JUNIT_REPORT = re.compile(rb'<testsuites [^>]*name="weaklink"')
+_HEAD_BYTES = 1024  # A marker, or the pattern of a format, is within these.
+_UNMARKED_HEAD_BYTES = 1 << 16  # An old failure report is recognized by what follows its summary.
 
-_RESULTS_FILES = {
-    "index.html": INDEX_PAGE,
-    "failures.json": FAILURE_DATABASE,
-}
 _RESULTS_ENTRIES = (
-    *_RESULTS_FILES,
+    "index.html",
+    "failures.json",
     RUN_LOG_FILE,
     "latest",
     "current",
@@ -38,23 +35,19 @@ _RESULTS_ENTRIES = (
     "matrices",
 )
 _MANIFEST = ".weaklink"
-
-# A report's signatures come after its summary, which may be long.
-_REPORT_HEAD_BYTES = 1 << 16
-_PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
-_PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Other programs write metadata here.
-_FAILURE_REPORT_FILES = {
-    "failure.md": re.compile(rb"\n\*\*Likely cause: "),
-    "failure.json": re.compile(rb'\A\{\s*"summary":.*"attribution":', re.DOTALL),
-}
+_FAILURE_REPORT_FILES = ("failure.md", "failure.json")
 _REPORT_FILES = {
-    "report.html": _PAGE,
-    **_FAILURE_REPORT_FILES,
-    **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg"), _PLOT),
-    "anomalies/*.html": _PAGE,
-    "anomalies/*.svg": _PLOT,
-    "sequence.svg": _PLOT,
-    **dict.fromkeys(("anomalies/*.png", "sequence.png"), re.compile(rb"tEXtSoftware\0Matplotlib")),
+    FileKind.PAGE: ("report.html", "anomalies/*.html"),
+    FileKind.FAILURE_REPORT: _FAILURE_REPORT_FILES,
+    FileKind.PLOT: (
+        "timeline.svg",
+        "latency.svg",
+        "rate.svg",
+        "sequence.svg",
+        "sequence.png",
+        "anomalies/*.svg",
+        "anomalies/*.png",
+    ),
 }
 
 
@@ -70,8 +63,8 @@ def check_results_directory(results_dir: Path) -> None:
     Raises:
         ForeignFileError: If it would replace a file that Weaklink did not create.
     """
-    for name, signature in _RESULTS_FILES.items():
-        check_replaceable(results_dir / name, signature)
+    check_replaceable(results_dir / "index.html", FileKind.INDEX)
+    check_replaceable(results_dir / "failures.json", FAILURE_DATABASE)
     for name in ("latest", "current"):
         check_run_link(results_dir / name)
 
@@ -92,8 +85,7 @@ def list_outputs(directory: Path) -> set[str]:
                 )
                 is_output = any(runs) or is_results_directory(Path(entry))
             elif entry.name.endswith(".xml") and entry.is_file():
-                with open(entry, "rb") as file:
-                    is_output = bool(JUNIT_REPORT.search(file.read(HEAD_BYTES)))
+                is_output = _is_own_file(Path(entry), FileKind.JUNIT_REPORT)
             else:
                 is_output = entry.name.endswith(ACCEPTED_SUFFIX)
             if is_output:
@@ -110,8 +102,8 @@ def is_results_directory(directory: Path) -> bool:
     with suppress(OSError):  # The first command has yet to save a run.
         if any(directory.glob(f"sessions/*{UNFINISHED_SUFFIX}")):
             return True
-    with suppress(OSError), open(directory / "index.html", "rb") as file:
-        return bool(INDEX_PAGE.search(file.read(HEAD_BYTES)))
+    with suppress(OSError):
+        return _is_own_file(directory / "index.html", FileKind.INDEX)
     return False
 
 
@@ -121,9 +113,10 @@ def check_report_files(run_dir: Path) -> None:
     Raises:
         ForeignFileError: If it would replace or delete a file that Weaklink did not create.
     """
-    for pattern, signature in _REPORT_FILES.items():
-        for path in run_dir.glob(pattern) if "*" in pattern else [run_dir / pattern]:
-            check_replaceable(path, signature, _REPORT_HEAD_BYTES)
+    for kind, patterns in _REPORT_FILES.items():
+        for pattern in patterns:
+            for path in run_dir.glob(pattern) if "*" in pattern else [run_dir / pattern]:
+                check_replaceable(path, kind)
     for thumbnail in run_dir.glob("anomalies/*.png"):
         if not thumbnail.with_suffix(".svg").exists():
             raise _foreign_file_error(thumbnail)
@@ -131,33 +124,41 @@ def check_report_files(run_dir: Path) -> None:
 
 def check_failure_report_files(run_dir: Path) -> None:
     """Raise ForeignFileError if a failure report would replace a user's file."""
-    for name, signature in _FAILURE_REPORT_FILES.items():
-        check_replaceable(run_dir / name, signature, _REPORT_HEAD_BYTES)
+    for name in _FAILURE_REPORT_FILES:
+        check_replaceable(run_dir / name, FileKind.FAILURE_REPORT)
 
 
-def check_replaceable(
-    path: Path, signature: re.Pattern[bytes], head_bytes: int = HEAD_BYTES
-) -> None:
+def check_replaceable(path: Path, kind: FileKind | re.Pattern[bytes]) -> None:
     """Check that writing to `path` would not overwrite a file of the user's.
 
-    A missing file, an empty file and a file that Weaklink wrote may be replaced. A file counts as
-    Weaklink's if the pattern `signature` occurs in its first `head_bytes` bytes. Directories and
+    A missing file, an empty file and a file that Weaklink wrote may be replaced. Directories and
     unreadable files also pass, because the write itself then reports an error.
+
+    Args:
+        path: The file.
+        kind: What will be written, or the pattern with which files of that format begin.
 
     Raises:
         ForeignFileError: If `path` is any other file, or a dangling symbolic link.
     """
-    try:
+    with suppress(OSError):  # Writing reports this.
         if path.is_symlink() and not path.exists():
             raise _foreign_file_error(path)
-        if not path.is_file():
-            return
-        with path.open("rb") as file:
-            head = file.read(head_bytes)
-    except OSError:
-        return  # writing reports this
-    if head and not signature.search(head):
-        raise _foreign_file_error(path)
+        if path.is_file() and path.stat().st_size and not _is_own_file(path, kind):
+            raise _foreign_file_error(path)
+
+
+def _is_own_file(path: Path, kind: FileKind | re.Pattern[bytes]) -> bool:
+    """Return whether any release wrote a file of this kind. Raise OSError if it is unreadable."""
+    with path.open("rb") as file:
+        head = file.read(_HEAD_BYTES)
+        if not isinstance(kind, FileKind):
+            return bool(kind.search(head))
+        if kind.marker.encode() in head:
+            return True
+        from weaklink.harness.plan.migration import is_unmarked_file  # `check` needs no plans.
+
+        return is_unmarked_file(head + file.read(_UNMARKED_HEAD_BYTES), kind, path.suffix)
 
 
 def check_run_link(link: Path) -> None:

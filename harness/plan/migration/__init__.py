@@ -3,7 +3,7 @@
 A saved plan has only the options that its author set, so it relies on the names and the defaults of
 the version that saved it. When it is read, former names are replaced, and former defaults are
 written into it. Its file is never changed. Accepted failures gain their cells in the same way.
-The other stored files have only gained fields.
+The other stored files have only gained fields, or a marker.
 
 A comment in the plan gives its format. The plan therefore keeps its meaning wherever it is read
 from: a run, the failure database, merged results, a bundle, or a copy.
@@ -28,6 +28,7 @@ from weaklink.harness.plan.migration.format_1 import (
     migrate_from_format_1,
     omit_former_defaults,
 )
+from weaklink.harness.plan.migration.unmarked_files import is_unmarked_file
 from weaklink.harness.plan.migration.versions import (
     FORMAT_LINE,
     FORMAT_VERSION,
@@ -50,6 +51,7 @@ __all__ = [
     "dump_saved_plan",
     "find_format_comment",
     "has_changed_rules",
+    "is_unmarked_file",
     "migrate_accepted_failures",
     "migrate_cell",
     "migrate_plan",

@@ -28,6 +28,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
 )
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
@@ -36,7 +37,7 @@ from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
-from weaklink.harness.results.file_ownership import INDEX_PAGE, check_replaceable
+from weaklink.harness.results.file_ownership import check_replaceable
 from weaklink.harness.results.headlines import capitalize_sentence, first_clause
 from weaklink.harness.results.job_status import JobStatus, load_session_status
 from weaklink.harness.results.matrix_record import PAGE_FILE, PLOT_FILE, load_matrices
@@ -181,7 +182,7 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
 
     index_path = results_dir / "index.html"
     ensure_inside(results_dir, index_path)
-    check_replaceable(index_path, INDEX_PAGE)
+    check_replaceable(index_path, FileKind.INDEX)
     triage = load_triage(results_dir, executable)
     job = job or load_session_status(results_dir, triage.sessions)
     env = create_jinja_env()

@@ -9,6 +9,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, TEXT_COLOR
 from weaklink.harness.report.plots.fonts import MONOSPACED_FAMILIES, PROPORTIONAL_FAMILIES
 
@@ -64,7 +65,7 @@ def save_figure(figure: Figure, path: Path) -> None:
 def encode_png(figure: Figure) -> bytes:
     """Return the content of a figure's PNG file."""
     buffer = BytesIO()
-    figure.savefig(buffer, format="png", dpi=DPI)
+    figure.savefig(buffer, format="png", dpi=DPI, metadata={"Comment": FileKind.PLOT.marker})
     return buffer.getvalue()
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from markupsafe import Markup, escape
 
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.report.plots.fonts import MONOSPACED_FAMILIES, PROPORTIONAL_FAMILIES
 from weaklink.harness.report.plots.shapes import (
     DASHES,
@@ -35,7 +36,7 @@ def format_svg_file(shapes: Iterable[Shape], width: float, height: float) -> str
     return (
         f'<svg width="{width:g}pt" height="{height:g}pt" viewBox="0 0 {width:g} {height:g}" '
         'xmlns="http://www.w3.org/2000/svg" version="1.1">\n'
-        "<defs/>\n"
+        f"{FileKind.PLOT.comment}\n"
         f'<rect width="{width:g}" height="{height:g}" fill="white"/>\n'
         f"{_format_content(shapes)}\n</svg>\n"
     )

@@ -22,6 +22,7 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import SECOND, Nanos, format_time
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.history.formatting import (
@@ -390,8 +391,12 @@ def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
     fields = asdict(report)
     del fields["sections"]
     fields |= {name: report.sections.get(name) for name in FAILURE_SECTIONS}
-    write_json(run_dir / JSON_FILE, {**fields, "format_version": FORMAT_VERSION})
-    write_atomic(run_dir / MARKDOWN_FILE, _render_markdown(run_dir, report, has_links=True))
+    kind = FileKind.FAILURE_REPORT
+    write_json(
+        run_dir / JSON_FILE, {"generator": kind.marker, **fields, "format_version": FORMAT_VERSION}
+    )
+    markdown = _render_markdown(run_dir, report, has_links=True)
+    write_atomic(run_dir / MARKDOWN_FILE, f"{kind.comment}\n{markdown}")
     return report
 
 

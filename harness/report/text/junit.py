@@ -13,11 +13,12 @@ from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import describe_evidence
 from weaklink.harness.report.text.warnings import explain_outcome, order_failures_first
-from weaklink.harness.results.file_ownership import JUNIT_REPORT, check_replaceable
+from weaklink.harness.results.file_ownership import check_replaceable
 from weaklink.harness.results.run_result import RunResult
 
 # Characters that XML 1.0 cannot represent, even when escaped.
@@ -75,7 +76,7 @@ def write_junit_xml(
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
     """
-    check_replaceable(path, JUNIT_REPORT)
+    check_replaceable(path, FileKind.JUNIT_REPORT)
     root = xml.Element("testsuites", _count_results(results, skipped_exit_codes), name="weaklink")
     for plan, runs in _group_by_plan(results).items():
         suite = xml.SubElement(
@@ -116,9 +117,10 @@ def ensure_test(path: Path, test: JUnitTest) -> None:
 
 def _save_report(path: Path, root: xml.Element) -> None:
     xml.indent(root)
+    head = f"<?xml version='1.0' encoding='utf-8'?>\n{FileKind.JUNIT_REPORT.comment}\n"
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        xml.ElementTree(root).write(path, encoding="utf-8", xml_declaration=True)
+        path.write_bytes(head.encode() + xml.tostring(root, encoding="utf-8"))
     except OSError as error:
         raise UserError(
             f"{path}: cannot be written: {error.strerror}", code=ErrorCode.RESULTS_UNWRITABLE

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import tarfile
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
+from tests.support.paths import DATA
 from weaklink.harness import report
+from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.report.text import junit
@@ -15,8 +18,10 @@ from weaklink.harness.results import failure_db
 from weaklink.harness.results.atomic_files import update_symlink
 from weaklink.harness.results.file_ownership import (
     ForeignFileError,
+    check_replaceable,
     check_report_files,
     check_results_directory,
+    list_outputs,
 )
 from weaklink.harness.results.run_directory import create_run_directory, delete_run_directory
 
@@ -59,6 +64,13 @@ def test_writers_without_a_run_directory_also_check_ownership(tmp_path: Path) ->
     assert [(tmp_path / name).read_text() for name in names] == ["mine"] * 3
 
 
+@pytest.fixture
+def only_markers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Forget what the files of earlier releases look like."""
+    monkeypatch.setattr("weaklink.harness.plan.migration.is_unmarked_file", lambda *_: False)
+
+
+@pytest.mark.usefixtures("only_markers")
 def test_weaklink_recognizes_what_it_wrote(tmp_path: Path) -> None:
     for _ in range(2):
         start_run(tmp_path)
@@ -73,6 +85,54 @@ def test_weaklink_recognizes_what_an_earlier_version_wrote(tmp_path: Path) -> No
         (tmp_path / name).write_text(text)
     (tmp_path / "latest").symlink_to("p/20240229T180000.250+0100")
     check_results_directory(tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("only_markers")
+def test_every_file_of_a_report_has_a_marker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("weaklink.harness.drivers.sim.tracer.TRACED_EVENTS", 200)  # For speed.
+    assert main(["run", "toy-split-brain", "--seed=1", "--set=expect={}", "--plot"]) == 1
+    run = Path("results/latest")
+    names = ("report.html", "failure.md", "failure.json", "rate.svg", "anomalies/index.html")
+    assert all((run / name).exists() for name in (*names, "anomalies/1.svg", "anomalies/1.png"))
+    check_report_files(run)
+
+
+def test_file_is_not_replaced_by_another_kind(tmp_path: Path) -> None:
+    start_run(tmp_path)
+    report.write_results_index(tmp_path)
+    with pytest.raises(ForeignFileError):
+        junit.write_junit_xml(tmp_path / "index.html", [])
+
+
+def test_file_that_quotes_the_marker_further_down_is_not_replaced(tmp_path: Path) -> None:
+    (tmp_path / "failure.md").write_text("My notes.\n" * 200 + FileKind.FAILURE_REPORT.comment)
+    with pytest.raises(ForeignFileError):
+        check_report_files(tmp_path)
+
+
+@pytest.mark.parametrize("archive", ["results_prerelease", "results_format_1", "pages_format_1"])
+def test_stored_files_of_earlier_releases_are_recognized(archive: str, tmp_path: Path) -> None:
+    with tarfile.open(DATA / f"{archive}.tar.xz") as files:
+        files.extractall(tmp_path, filter="data")
+    check_results_directory(tmp_path / "results")
+    reports = list(tmp_path.glob("results/*/2*/failure.md"))
+    assert reports
+    for path in reports:
+        assert b"generated-by-weaklink" not in path.read_bytes()
+        check_report_files(path.parent)
+
+
+def test_index_and_junit_report_of_an_earlier_release_are_outputs(tmp_path: Path) -> None:
+    """The archive has the first 4 KiB of each report, page and plot from a run of dc507644e."""
+    with tarfile.open(DATA / "pages_format_1.tar.xz") as files:
+        files.extractall(tmp_path, filter="data")
+    (tmp_path / "mine.xml").write_text('<testsuites name="mine"/>')
+    assert list_outputs(tmp_path) == {"junit.xml", "results"}
+    check_replaceable(tmp_path / "junit.xml", FileKind.JUNIT_REPORT)
 
 
 def test_a_users_link_is_neither_moved_nor_deleted(tmp_path: Path) -> None:
