@@ -61,6 +61,7 @@ class Violation(Struct, frozen=True):
         remedy: See `Finding.remedy`.
         events: The events that the proof uses or that explain it, such as a session's expiry.
         exhibits: See `Proof.exhibits`.
+        is_labeled: See `Anomaly.is_labeled`.
     """
 
     rule: Rule
@@ -80,6 +81,12 @@ class Violation(Struct, frozen=True):
     remedy: str = ""
     events: Sequence[Op] = ()
     exhibits: Sequence[Exhibit] = ()
+    is_labeled: bool = False
+
+    @property
+    def full_message(self) -> str:
+        """The message, after the rule's label if the violation `is_labeled`."""
+        return f"{self.rule.label}: {self.message}" if self.is_labeled else self.message
 
     @property
     def is_plottable(self) -> bool:
@@ -90,12 +97,14 @@ class Violation(Struct, frozen=True):
     def finding(self) -> Finding:
         """The violation as a Finding, with the rule's code and the offending call's location."""
         location = location_fields(self.culprit) if self.culprit else {}
-        return self.rule.finding(self.message, remedy=self.remedy, **{**location, **self.fields})
+        return self.rule.finding(
+            self.full_message, remedy=self.remedy, **{**location, **self.fields}
+        )
 
     @property
     def with_rule_name(self) -> Violation:
-        """A copy of the violation whose message starts with the name of the violated rule."""
-        return replace(self, message=f"{self.rule.label}: {self.message}")
+        """A copy of the violation whose full message starts with the label of its rule."""
+        return replace(self, is_labeled=True)
 
 
 def add_note(violations: Iterable[Violation], note: str) -> list[Violation]:
@@ -149,7 +158,7 @@ def result_from_violations(
     first = violations[0]
     return CheckResult(
         Verdict.INVALID,
-        cause or first.message,
+        cause or first.full_message,
         data,
         anomalies,
         headline or first.rule.headline,
@@ -177,7 +186,7 @@ def result_with_counts(
     if not ordered:
         return result_from_violations(history, [], data, unknown_reason)
     first = ordered[0].with_rule_name
-    cause = first.message + total_suffix(len(ordered), "in all")
+    cause = first.full_message + total_suffix(len(ordered), "in all")
     headline = extend_headline(first.rule.headline, total_suffix(counts[first.rule.label], "times"))
     return result_from_violations(history, [first], data, cause=cause, headline=headline)
 
@@ -260,6 +269,7 @@ def build_anomaly(
         kind=violation.kind,
         fault_context=fault_context,
         next_fault_time=next_fault_time,
+        is_labeled=violation.is_labeled,
     )
 
 

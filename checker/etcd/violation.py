@@ -98,7 +98,7 @@ def serialize_discrepancy(
         locations.append((report.operations.locate(index), op.output.member, _format_operation(op)))
     return {
         "guarantee": discrepancy.guarantee,
-        "message": discrepancy.violation.message,
+        "message": discrepancy.violation.full_message,
         "count": count,
         "revision": discrepancy.revision,
         "key": discrepancy.key,

@@ -27,6 +27,8 @@ class Anomaly(Struct, frozen=True):
         next_fault_time: For a lost write, the start of the first fault after its acknowledgement.
         minimal_proof: If the checker was asked for it, and `proof` is another: operations that are
             invalid whatever all others returned, and whenever those took effect after their calls.
+        is_labeled: Whether `message` starts with the proof's label, as it does for checkers that
+            count their violations by label.
     """
 
     description: str
@@ -39,8 +41,10 @@ class Anomaly(Struct, frozen=True):
     fault_context: str = ""
     next_fault_time: Nanos | None = None
     minimal_proof: Proof | None = None
+    is_labeled: bool = False
 
     @property
     def message(self) -> str:
-        """The description and the faults, for a report that does not draw the faults."""
-        return self.description + self.fault_context
+        """The whole text, for a report that draws neither the label nor the faults."""
+        label = f"{self.proof.label}: " if self.is_labeled else ""
+        return label + self.description + self.fault_context

@@ -230,12 +230,13 @@ def _make_anomaly(
     rule = FindingCode.KAFKA_ANOMALY.rule.reword(label=name, headline=headline)
     return KafkaAnomaly(
         rule,
-        f"{name}: {text}",
+        text,
         culprit,
         others,
         edges,
         notes=[argument] if argument else [],
         fields={"anomaly": name},
+        is_labeled=True,
         type=name,
         detail=detail,
     )

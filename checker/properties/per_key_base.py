@@ -122,7 +122,7 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
                 )
         return CheckResult(Verdict.VALID, None, data)
     key, first = next(iter(violations.items()))
-    cause = _prefix_with_key(key, first.message)
+    cause = _prefix_with_key(key, first.full_message)
     headline = extend_headline(first.rule.headline, keys_suffix(key, len(violations)))
     return result_from_violations(
         history,

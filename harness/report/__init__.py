@@ -1,5 +1,8 @@
 """Reports of runs: report.html, plots, failure reports and the index of all runs.
 
+`run_report` writes the files of one run. `text`, `page` and `plots` each serve one kind of reader,
+and `matrix` compares runs. All show an anomaly through the `ProofView` in `proof_view`.
+
 Every run imports this package, so its functions import the renderers only when they are called.
 """
 

@@ -17,7 +17,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.history.history import History
 from weaklink.harness.report.plots import anomaly as picture, replicas
-from weaklink.harness.report.swimlanes import index_calls, list_observations
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.text.verdicts import format_anomaly_title
 from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.nemesis.recorded.intervals import FaultInterval
@@ -78,13 +78,6 @@ def _plan_plots(
     }
     if not invalid:
         return
-    plot_anomaly = partial(
-        picture.plot_anomaly,
-        calls=index_calls(history),
-        faults=faults,
-        observations=list_observations(history.ops),
-        timed=history.is_timed,
-    )
     stems: list[str] = []
     for name, result in invalid.items():
         replica_plot = None
@@ -95,9 +88,9 @@ def _plan_plots(
         for anomaly in result.anomalies[: MAX_PLOTS - len(stems)]:
             stems.append(_choose_file_stem(anomaly, stems))
             title = format_anomaly_title(name, anomaly)
-            yield _PlannedPlot(
-                title, stems[-1], partial(plot_anomaly, anomaly=anomaly, title=title)
-            )
+            view = ProofView(anomaly, history)
+            draw = partial(picture.plot_anomaly, view=view, faults=faults, title=title)
+            yield _PlannedPlot(title, stems[-1], draw)
 
 
 def _plan_replica_plot(

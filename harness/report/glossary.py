@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.harness.report.proof_text import get_broken_rule
 
 _DEFINITIONS = {
     "zxid": (
@@ -15,14 +14,9 @@ _DEFINITIONS = {
 }
 
 
-def define_terms(anomaly: Anomaly) -> str:
-    """Return a definition of each such term that an anomaly uses, or "" if it uses none."""
-    texts = [
-        anomaly.headline,
-        anomaly.message,
-        get_broken_rule(anomaly),
-        *anomaly.proof.explanation,
-    ]
+def define_terms(anomaly: Anomaly, rule: str) -> str:
+    """Return a definition of each such term that an anomaly or its rule uses, or else ""."""
+    texts = [anomaly.headline, anomaly.message, rule, *anomaly.proof.explanation]
     texts += [edge.reason for edge in anomaly.proof.cycle]
     texts += anomaly.proof.positions.values()
     return " ".join(

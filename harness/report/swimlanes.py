@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INVOKE, WATCH, Op
 
-MAX_COUNTEREXAMPLE_OPS = 12
 WATCH_EVENT_MARK = "event"
 SESSION_MARK = "session"
 MARK_COLORS = {WATCH_EVENT_MARK: "#7B3FB5", SESSION_MARK: "#1B2430"}
@@ -46,34 +44,6 @@ def index_calls(history: History, indices: Collection[int] | None = None) -> dic
                 invocation, history.ops[partner] if partner >= 0 else None
             )
     return calls
-
-
-def find_related_observations(anomaly: Anomaly, history: History) -> list[Op]:
-    """Return the observations, such as watch events, that an anomaly refers to."""
-    if not anomaly.proof.events:
-        return []
-    indices = set(anomaly.proof.events)
-    return [
-        replace(op, index=history.op_index(position))
-        for position, op in enumerate(history.ops)
-        if history.op_index(position) in indices
-    ]
-
-
-def select_counterexample_ops(
-    anomaly: Anomaly, calls: Mapping[int, Call], max_ops: int = MAX_COUNTEREXAMPLE_OPS
-) -> list[int]:
-    """Return the sorted indices of the counterexample's operations.
-
-    If there are more than `max_ops`, those nearest to the violating operation are kept.
-    """
-    indices = [i for i in sorted(anomaly.proof.ops) if i in calls]
-    culprit = anomaly.proof.culprit
-    if len(indices) <= max_ops or culprit is None or culprit not in calls:
-        return indices[-max_ops:]
-    error_time = calls[culprit].invoke.time
-    indices.sort(key=lambda i: (i != culprit, distance_to_time(calls[i], error_time), -i))
-    return sorted(indices[:max_ops])
 
 
 def distance_to_time(call: Call, time: Nanos) -> Nanos:

@@ -59,7 +59,7 @@ class LockAtomicityChecker:
         data = {"reads": len(reads), "torn": len(torn), "repaired": repaired}
         if torn:
             first = _explain_partial_update(history, *torn[0])
-            cause = first.message + total_suffix(len(torn), "in all")
+            cause = first.full_message + total_suffix(len(torn), "in all")
             return result_from_violations(history, [first], data, cause=cause)
         if all(value is None for _, read in reads for value in read.result):
             message = "no client read what was written under the lock"

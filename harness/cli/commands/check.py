@@ -368,7 +368,7 @@ def _check_file(
 def _serialize_anomalies(check: HistoryCheck) -> tuple[dict[str, object], ...]:
     if not check.result.anomalies:
         return ()
-    from weaklink.harness.report.text.ascii_timeline import serialize_anomalies
+    from weaklink.harness.report.text.anomaly_json import serialize_anomalies
 
     return serialize_anomalies(check.history, check.result)
 

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_unquoted
@@ -26,13 +25,15 @@ from weaklink.harness.report.page.message_selection import (
     is_client,
     select_messages,
 )
-from weaklink.harness.report.swimlanes import select_counterexample_ops
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.results.node_logs import (
     LogLine,
     is_log_truncated,
     list_nodes_with_logs,
     read_node_log,
 )
+
+MAX_OPS_WITH_MESSAGES = 12  # Of a proof.
 
 
 class NodeRecords(Struct, frozen=True):
@@ -44,16 +45,16 @@ class NodeRecords(Struct, frozen=True):
 
 
 def load_node_records(
-    run_dir: Path, calls: Mapping[int, Call], first_anomaly: Anomaly | None
+    run_dir: Path, calls: Mapping[int, Call], first_proof: ProofView | None
 ) -> NodeRecords:
     """Read a run's logs and recording. A missing or damaged file becomes a note.
 
     Args:
         run_dir: The run directory.
         calls: The run's client operations, by invocation index.
-        first_anomaly: Selects the messages of programs that use Maelstrom's protocol.
+        first_proof: Selects the messages of programs that use Maelstrom's protocol.
     """
-    recording = _read_recording(run_dir, calls, first_anomaly)
+    recording = _read_recording(run_dir, first_proof)
     notes = list(recording.notes)
     logged_nodes = list_nodes_with_logs(run_dir)
     if not logged_nodes:
@@ -73,11 +74,11 @@ def load_node_records(
     return NodeRecords(logs, recording, notes)
 
 
-def _read_recording(run_dir: Path, calls: Mapping[int, Call], anomaly: Anomaly | None) -> Recording:
+def _read_recording(run_dir: Path, view: ProofView | None) -> Recording:
     file_name = MESSAGES_FILE if (run_dir / MESSAGES_FILE).exists() else RECORDING_FILE
     try:
         if file_name == MESSAGES_FILE:
-            return _convert_message_log(run_dir, calls, anomaly)
+            return _convert_message_log(run_dir, view)
         if recording := load_recording(run_dir):
             return recording
     except UserError:
@@ -85,14 +86,11 @@ def _read_recording(run_dir: Path, calls: Mapping[int, Call], anomaly: Anomaly |
     return Recording(notes=("This run has no recording of messages and states.",))
 
 
-def _convert_message_log(
-    run_dir: Path, calls: Mapping[int, Call], anomaly: Anomaly | None
-) -> Recording:
-    indices = select_counterexample_ops(anomaly, calls) if anomaly else []
-    if anomaly is None or not indices:
+def _convert_message_log(run_dir: Path, view: ProofView | None) -> Recording:
+    if view is None or not view.calls:
         return Recording(notes=(f"The messages are in {MESSAGES_FILE}.",))
-    counterexample = [calls[index] for index in indices]
-    selection = select_messages(partial(read_messages, run_dir), counterexample, anomaly.key)
+    counterexample = list(view.select_calls(MAX_OPS_WITH_MESSAGES).values())
+    selection = select_messages(partial(read_messages, run_dir), counterexample, view.anomaly.key)
     names = {name for logged in selection.messages for name in (logged.by, logged.message.dest)}
     return Recording(
         nodes=tuple(sorted(name for name in names if not is_client(name))),

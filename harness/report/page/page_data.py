@@ -29,7 +29,7 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
 from weaklink.harness.recording.recording import Recording
-from weaklink.harness.report.page.anomaly_view import PageAnomaly
+from weaklink.harness.report.page.anomaly_panel import PageAnomaly
 from weaklink.harness.report.page.node_periods import (
     NodePeriod,
     find_crashes,

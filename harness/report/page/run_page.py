@@ -29,14 +29,15 @@ from weaklink.harness.report.anomaly_files import (
 )
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.fault_bands import list_display_events, list_fault_bands
-from weaklink.harness.report.page.anomaly_view import (
-    AnomalyView,
+from weaklink.harness.report.page.anomaly_panel import (
+    AnomalyPanel,
     PageAnomaly,
-    build_anomaly_view,
-    build_failure_view,
+    build_anomaly_panel,
+    build_failure_panel,
 )
 from weaklink.harness.report.page.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.page.page_data import build_page_data, encode_page_data
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.swimlanes import count_observations, index_calls, list_observations
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.text.coverage_table import is_number_column, list_coverage_cells
@@ -97,14 +98,14 @@ def write_run_page(
     results = run.ranked_results
     outcomes = run.outcomes
     calls = index_calls(history)
-    views = _build_views(history, calls, results, outcomes)
+    panels = _build_panels(history, calls, results, outcomes)
     verdict, tone = summarize_verdicts(outcomes)
     headline = format_heading(outcomes) or (describe_pass(outcomes) if tone == "good" else verdict)
     if failure and failure.error:
         headline = failure.summary
         tone = "unsure"
         error = PageAnomaly(sanitize_line(headline), history.end_time)
-        views.insert(0, AnomalyView(error, failure.details))
+        panels.insert(0, AnomalyPanel(error, failure.details))
     elif run.accepted_reason and tone == "bad":
         headline = f"Accepted ({run.accepted_reason}): {headline}"
         tone = "accepted"
@@ -152,10 +153,11 @@ def write_run_page(
         "files": _list_run_files(run.directory),
     }
 
-    records = load_node_records(run.directory, calls, next(iter(run.anomalies), None))
+    first_proof = ProofView(run.anomalies[0], history) if run.anomalies else None
+    records = load_node_records(run.directory, calls, first_proof)
     name = (plan.title or plan.name) + cell_suffix
     heading = _Heading(name, sanitize_line(headline), tone)
-    _write_page(run.directory, heading, history, calls, results, views, records, plots, details)
+    _write_page(run.directory, heading, history, calls, results, panels, records, plots, details)
 
 
 def write_history_page(
@@ -176,11 +178,11 @@ def write_history_page(
         OSError: If the page cannot be written.
     """
     calls = index_calls(history)
-    views = _build_views(history, calls, results, {})
+    panels = _build_panels(history, calls, results, {})
     statements = [result.data.get("statement") for result in results.values()]
     name = ": ".join([directory.name, *filter(None, statements)])
-    heading = _Heading(name, views[0].anomaly.title, "bad")
-    _write_page(directory, heading, history, calls, results, views, NodeRecords(), plots, None)
+    heading = _Heading(name, panels[0].anomaly.title, "bad")
+    _write_page(directory, heading, history, calls, results, panels, NodeRecords(), plots, None)
 
 
 def link_shrunk_run(run_dir: Path, summary: ShrinkSummary) -> None:
@@ -220,27 +222,27 @@ class _Heading(Struct, frozen=True):
     tone: str
 
 
-def _build_views(
+def _build_panels(
     history: History,
     calls: Mapping[int, Call],
     results: Mapping[str, CheckResult],
     outcomes: Mapping[str, CheckOutcome],
-) -> list[AnomalyView]:
+) -> list[AnomalyPanel]:
     """Describe the anomalies that have a plot, and each other violation or unexpected verdict."""
     failures = primary_failures(outcomes)
-    views = []
+    panels = []
     remaining = MAX_PLOTS
     for name, result in results.items():
         is_invalid = result.verdict == Verdict.INVALID
         if is_invalid and result.anomalies:
             for anomaly in result.anomalies[:remaining]:
                 title = format_anomaly_title(name, anomaly)
-                views.append(build_anomaly_view(title, anomaly, calls, history))
+                panels.append(build_anomaly_panel(title, anomaly, calls, history))
                 remaining -= 1
         elif name in failures or (is_invalid and name in outcomes):
             title = describe_outcome(name, outcomes[name])
-            views.append(build_failure_view(title, result, history, outcomes[name].remedy))
-    return views
+            panels.append(build_failure_panel(title, result, history, outcomes[name].remedy))
+    return panels
 
 
 def _write_page(
@@ -249,13 +251,13 @@ def _write_page(
     history: History,
     calls: Mapping[int, Call],
     results: Mapping[str, CheckResult],
-    views: Sequence[AnomalyView],
+    panels: Sequence[AnomalyPanel],
     records: NodeRecords,
     plots: Sequence[tuple[str, Path]],
     run: Mapping[str, Any] | None,
 ) -> None:
     page_anomalies = [
-        replace(view.anomaly, title=remove_backticks(view.anomaly.title)) for view in views
+        replace(panel.anomaly, title=remove_backticks(panel.anomaly.title)) for panel in panels
     ]
     findings = [finding for result in results.values() for finding in result.findings]
     faults = list_fault_bands(history)
@@ -267,7 +269,7 @@ def _write_page(
         script=Markup(_read_viewer_files("*.js")),
         data=Markup(encode_page_data(data)),
         heading=heading,
-        views=views,
+        panels=panels,
         further_anomalies=anomalies[MAX_PLOTS:],
         omissions=data.notes,
         has_recording=(directory / RECORDING_FILE).exists(),

@@ -6,7 +6,7 @@ left edge. No text or line can therefore cross another, however long the reasons
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping
 
 from weaklink.checker.proof.proof import ProofEdge
 from weaklink.harness.base.text import sanitize_line
@@ -15,7 +15,7 @@ from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_C
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import Area, ShapeStyle
 from weaklink.harness.report.plots.sketch import Sketch
-from weaklink.harness.report.proof_steps import ProofItem
+from weaklink.harness.report.proof_view import ProofItem, ProofView
 
 CYCLE_HEADING = "Why no order explains it"
 ARROW_WIDTH = 2.0
@@ -36,23 +36,14 @@ _EVIDENCE_CAPTION = "forced by"
 
 
 def draw_cycle(
-    sketch: Sketch,
-    cycle: Sequence[ProofEdge],
-    items: Mapping[int, ProofItem],
-    marked: Collection[int],
-    top_left: tuple[float, float],
-    right: float,
+    sketch: Sketch, view: ProofView, top_left: tuple[float, float], right: float
 ) -> float:
-    """Add a cycle to a sketch, and return the y coordinate of its end.
+    """Add a proof's cycle to a sketch, and return the y coordinate of its end.
 
-    Args:
-        sketch: The sketch.
-        cycle: The edges, each of which ends where the next begins.
-        items: The ends and the evidence of the edges, by index in the history.
-        marked: The indices of the operations that are drawn in red.
-        top_left: Where the heading begins, in points.
-        right: The x coordinate at which text is wrapped.
+    The heading begins at `top_left`, and text is wrapped at the x coordinate `right`.
     """
+    cycle = view.cycle
+    items = view.items
     left, y = top_left
     y = sketch.add_paragraph(left, y, right - left, CYCLE_HEADING, _HEADING_FONT)
     y = sketch.add_paragraph(left, y, right - left, _CYCLE_EXPLANATION, _NOTE_FONT) + 8
@@ -60,7 +51,7 @@ def draw_cycle(
     arrow_x = box_left + _ARROW_INDENT
     first_box_y = y + 11
     for edge in cycle:
-        style = _VIOLATION_STYLE if edge.source.op in marked else _ITEM_STYLE
+        style = _VIOLATION_STYLE if edge.source.op in view.proof.blamed else _ITEM_STYLE
         box_bottom = _add_item(
             sketch, items[edge.source.op], (box_left, y), right, _ITEM_FONT, style
         )

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from markupsafe import Markup
 
-from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.proof import CONFLICT
 from weaklink.harness.base.text import sanitize_line
-from weaklink.harness.history.history import Call
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, RED, TEXT_COLOR
 from weaklink.harness.report.plots.fonts import Font
@@ -23,13 +21,8 @@ from weaklink.harness.report.plots.transaction_layout import (
     TransactionRow,
     lay_out_transactions,
 )
-from weaklink.harness.report.proof_text import (
-    ArrowMeaning,
-    describe_notation,
-    format_conclusion,
-    format_statement,
-    list_arrow_meanings,
-)
+from weaklink.harness.report.proof_view import ProofView
+from weaklink.harness.report.transaction_text import ArrowMeaning, describe_notation
 
 _POINTS_PER_PIXEL = 0.8
 _SENTENCE_FONT = Font(10)
@@ -49,19 +42,17 @@ _KIND_COLORS = {name: kind.color for name, kind in EDGE_KINDS.items()}
 _KIND_COLORS |= {CONFLICT: RED, "": TEXT_COLOR}
 
 
-def draw_transaction_proof(
-    sketch: Sketch, anomaly: Anomaly, calls: Mapping[int, Call], top_left: Point, right: float
-) -> float:
+def draw_transaction_proof(sketch: Sketch, view: ProofView, top_left: Point, right: float) -> float:
     """Add the graph, the sentences and the legend to a sketch, and return where they end."""
     left, top = top_left
-    layout = lay_out_transactions(anomaly, calls)
+    layout = lay_out_transactions(view)
     scale = min(_POINTS_PER_PIXEL, (right - left) / layout.width)
     _GraphPainter(layout, top_left, scale).draw(sketch)
     graph_bottom = top + layout.height * scale + _SENTENCE_GAP
     text_left = left + layout.width * scale + _GRAPH_GAP
     corner = (text_left, top) if right - text_left >= _MIN_TEXT_WIDTH else (left, graph_bottom)
-    bottom = max(graph_bottom, _add_sentences(sketch, anomaly, corner, right)) + _SENTENCE_GAP
-    bottom = _add_legend(sketch, list_arrow_meanings(anomaly), (left, bottom), right)
+    bottom = max(graph_bottom, _add_sentences(sketch, view, corner, right)) + _SENTENCE_GAP
+    bottom = _add_legend(sketch, view.arrow_meanings, (left, bottom), right)
     notation = describe_notation(layout.cell_texts)
     return sketch.add_paragraph(left, bottom, right - left, notation, _LEGEND_FONT)
 
@@ -73,20 +64,19 @@ def render_transaction_graph(layout: TransactionLayout) -> Markup:
     return sketch.to_html("The transactions and their dependencies")
 
 
-def _add_sentences(sketch: Sketch, anomaly: Anomaly, top_left: Point, right: float) -> float:
+def _add_sentences(sketch: Sketch, view: ProofView, top_left: Point, right: float) -> float:
     """Add the sentences and the notes, and return where they end."""
     left, y = top_left
     width = right - left
-    y = sketch.add_paragraph(left, y, width, format_conclusion(anomaly), _CONCLUSION_FONT)
-    for number, statement in enumerate(anomaly.proof.edges, 1):
+    y = sketch.add_paragraph(left, y, width, view.conclusion, _CONCLUSION_FONT)
+    for number, (edge, text) in enumerate(zip(view.proof.edges, view.sentences, strict=True), 1):
         y += _SENTENCE_GAP
-        font = Font(_SENTENCE_FONT.size, _KIND_COLORS[statement.kind], "bold")
+        font = Font(_SENTENCE_FONT.size, _KIND_COLORS[edge.kind], "bold")
         sketch.add_text(left, y, str(number), font)
-        text = format_statement(anomaly, statement)
         y = sketch.add_paragraph(
             left + _SYMBOL_WIDTH, y, width - _SYMBOL_WIDTH, text, _SENTENCE_FONT
         )
-    for note in map(sanitize_line, anomaly.proof.notes):
+    for note in map(sanitize_line, view.proof.notes):
         y = sketch.add_paragraph(left, y + _SENTENCE_GAP, width, note, _SENTENCE_FONT)
     return y
 
@@ -148,9 +138,9 @@ class _GraphPainter:
         return sketch
 
     def _add_arrow(self, sketch: Sketch, arrow: ProofArrow) -> None:
-        color = _KIND_COLORS[arrow.statement.kind]
+        color = _KIND_COLORS[arrow.edge.kind]
         points = self._to_points(arrow.points)
-        if arrow.statement.is_premise:
+        if arrow.edge.is_premise:
             sketch.add_line(points, color, _PREMISE_WIDTH, _PREMISE_DASHES)
         else:
             sketch.add_line(points, color, _LINE_WIDTH)

@@ -19,7 +19,6 @@ from math import inf
 
 from msgspec import Struct
 
-from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.proof import CONFLICT, ProofEdge
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_route
@@ -29,7 +28,8 @@ from weaklink.harness.history.op import FAIL, INFO
 from weaklink.harness.history.values import value_key
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import Point
-from weaklink.harness.report.proof_text import find_cited_micro_ops, format_arrow_label
+from weaklink.harness.report.proof_view import ProofView
+from weaklink.harness.report.transaction_text import find_cited_micro_ops, format_arrow_label
 
 LAYOUT_FONT = Font(12, is_monospaced=True)
 _WRAP_WIDTH = 800
@@ -91,17 +91,17 @@ class TransactionRow(Struct, frozen=True):
 
 
 class ProofArrow(Struct, frozen=True):
-    """The edge of a statement.
+    """The line of an edge.
 
     Attributes:
-        statement: The statement.
+        edge: The edge of the proof.
         points: The corners of the line.
         head: A triangle, or nothing if the edge has no direction.
-        label: The statement's number, and the meaning of the edge.
+        label: The edge's number and meaning.
         leader: The ends of a line from the edge to a label that is not next to it, or nothing.
     """
 
-    statement: ProofEdge
+    edge: ProofEdge
     points: list[Point]
     head: list[Point]
     label: LayoutBox
@@ -148,10 +148,10 @@ class _Port(Struct, frozen=True):
 
 
 class _Route(Struct):
-    """The course of the edge of statement `index`. `track_y` has its height in each channel."""
+    """The course of the edge at `index`. `track_y` has its height in each channel."""
 
     index: int
-    statement: ProofEdge
+    edge: ProofEdge
     source: _Port
     target: _Port
     gutter_x: float | None = None
@@ -172,50 +172,42 @@ class _Route(Struct):
         return [*points, (self.target.x, end_y), self.target.point]
 
 
-def lay_out_transactions(anomaly: Anomaly, calls: Mapping[int, Call]) -> TransactionLayout:
-    """Lay out the transactions and edges of a proof.
-
-    Args:
-        anomaly: An anomaly that has a `proof`.
-        calls: At least the operations of its counterexample, by invocation index.
-
-    Returns:
-        A row for each transaction, and an arrow for each statement that has a `kind`.
-    """
-    return _LayoutBuilder(anomaly, calls).build()
+def lay_out_transactions(view: ProofView) -> TransactionLayout:
+    """Lay out a row for each transaction of a proof, and an arrow for each edge with a `kind`."""
+    return _LayoutBuilder(view).build()
 
 
 class _LayoutBuilder:
     """Chooses all x coordinates first, because the routes decide how high each channel is."""
 
-    def __init__(self, anomaly: Anomaly, calls: Mapping[int, Call]) -> None:
-        self._anomaly = anomaly
-        self._calls = calls
+    def __init__(self, view: ProofView) -> None:
+        self._proof = view.proof
+        self._calls = view.calls
         self._lines: list[list[LayoutBox]] = []
         self._anchors: dict[tuple[int, int | None], _Anchor] = {}
         self._verticals: dict[int, list[float]] = defaultdict(list)  # Their x, by channel.
         self._cited_keys = {
-            value_key(list_micro_ops(calls[op])[position][1])
-            for op in anomaly.proof.ops
-            for position in find_cited_micro_ops(anomaly, op)
+            value_key(list_micro_ops(view.calls[op])[position][1])
+            for op in view.proof.ops
+            for position in find_cited_micro_ops(view.proof, op)
         }
         self._appends = {
             (value_key(key), value_key(value))
-            for op in anomaly.proof.ops
-            for f, key, value in list_micro_ops(calls[op])
+            for op in view.proof.ops
+            for f, key, value in list_micro_ops(view.calls[op])
             if f == "append"
         }
 
     def build(self) -> TransactionLayout:
-        names = self._anomaly.proof.names
+        names = self._proof.names
         captions = {op: _format_caption(self._calls[op]) for op in names}
         indent = max(LAYOUT_FONT.measure(names[op] + captions[op]) for op in names) + 4 * _PADDING
         rows = [self._add_row(op, names[op], captions[op], indent) for op in names]
         right = max(box.right for line in self._lines for box in line) + _GAP
         routes = [
-            self._choose_ports(index, statement)
-            for index, statement in enumerate(self._anomaly.proof.edges)
-            if statement.kind
+            self._choose_ports(index, edge)
+            for index, edge in enumerate(self._proof.edges)
+            if edge.kind
         ]
         self._assign_gutters(routes, right)
         height = self._stack_lines(rows, routes)
@@ -233,7 +225,7 @@ class _LayoutBuilder:
 
     def _add_row(self, op: int, name: str, caption: str, indent: float) -> TransactionRow:
         call = self._calls[op]
-        cited = find_cited_micro_ops(self._anomaly, op)
+        cited = find_cited_micro_ops(self._proof, op)
         name_box = _make_text_box(name, 0)
         caption_box = _make_text_box(caption, name_box.right)
         first_line = len(self._lines)
@@ -284,10 +276,10 @@ class _LayoutBuilder:
             if index + 1 in cited or (value_key(key), value_key(element)) in self._appends
         ]
 
-    def _choose_ports(self, index: int, statement: ProofEdge) -> _Route:
+    def _choose_ports(self, index: int, edge: ProofEdge) -> _Route:
         """Attach an edge to the sides of its anchors that face each other, or else below both."""
-        source = self._anchors[statement.source.op, statement.source.position]
-        target = self._anchors[statement.target.op, statement.target.position]
+        source = self._anchors[edge.source.op, edge.source.position]
+        target = self._anchors[edge.target.op, edge.target.position]
         start_channel = source.last_line + 1
         end_channel = target.last_line + 1
         if source.last_line < target.first_line:
@@ -303,7 +295,7 @@ class _LayoutBuilder:
             start_x = self._reserve_vertical(start_channel, source.box.x, source.right)
             end_x = self._reserve_vertical(end_channel, target.box.x, target.right)
         start = _Port(source, start_channel, start_x)
-        return _Route(index, statement, start, _Port(target, end_channel, end_x))
+        return _Route(index, edge, start, _Port(target, end_channel, end_x))
 
     def _reserve_vertical(self, channel: int, left: float, right: float) -> float:
         taken = self._verticals[channel]
@@ -318,7 +310,7 @@ class _LayoutBuilder:
                 continue
             x = right
             step = _GUTTER_SPACING
-            if route.statement.source.position is None:
+            if route.edge.source.position is None:
                 x = 0
                 step = -_GUTTER_SPACING
             x += step
@@ -362,13 +354,13 @@ def _make_arrow(route: _Route, segments: Sequence[tuple[Point, Point]]) -> Proof
     """Add the head and the label to an edge. `segments` are those of all edges."""
     points = route.points
     head = []
-    if route.statement.kind != CONFLICT:
+    if route.edge.kind != CONFLICT:
         x, y = points[-1]
         base = y + _ARROW_LENGTH if route.target.is_below else y - _ARROW_LENGTH
         head = [(x, y), (x - _ARROW_LENGTH / 2, base), (x + _ARROW_LENGTH / 2, base)]
 
     (start_x, y), (end_x, _) = points[1:3]
-    text = format_arrow_label(route.index, route.statement)
+    text = format_arrow_label(route.index, route.edge)
     label = LayoutBox(0, y - _LABEL_HEIGHT - 1, LAYOUT_FONT.measure(text), _LABEL_HEIGHT, text)
     obstacles = [
         x0
@@ -382,7 +374,7 @@ def _make_arrow(route: _Route, segments: Sequence[tuple[Point, Point]]) -> Proof
         leader = [(right, y), (label.right, y)]
     elif label.right < left - _LABEL_CLEARANCE:
         leader = [(left, y), (label.x, y)]
-    return ProofArrow(route.statement, points, head, label, leader)
+    return ProofArrow(route.edge, points, head, label, leader)
 
 
 def _place_label(width: float, left: float, right: float, obstacles: Sequence[float]) -> float:

@@ -39,12 +39,7 @@ from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
-from weaklink.harness.report.proof_text import format_op_label
-from weaklink.harness.report.swimlanes import (
-    find_related_observations,
-    index_calls,
-    select_counterexample_ops,
-)
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.template_environment import create_markdown_env
 from weaklink.harness.report.text.ascii_timeline import describe_edges
 from weaklink.harness.report.text.coverage_table import format_coverage
@@ -61,6 +56,7 @@ from weaklink.harness.report.text.failure_steps import ReportedStep, describe_ra
 from weaklink.harness.report.text.log_selection import select_lines_around, select_outage_lines
 from weaklink.harness.report.text.stacks import ReportedStacks, select_stacks
 from weaklink.harness.report.text.warnings import describe_seeded_bugs, has_invariant_violation
+from weaklink.harness.report.transaction_text import format_transaction
 from weaklink.harness.results import attribution as blame
 from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.attribution import FailureAttribution
@@ -229,7 +225,8 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
     excerpts = failures[check].log_excerpts if failures else ()
     findings = failures[check].findings if failures else ()
     details = "\n".join([details, *format_log_excerpts(excerpts, details)])
-    calls = index_calls(history, anomaly.proof.ops) if anomaly else {}
+    view = ProofView(anomaly, history) if anomaly else None
+    calls = view.calls if view else {}
     failure_time = find_failure_time(anomaly, calls, findings, excerpts)
     if failure_time is None:
         failure_time = history.end_time
@@ -296,8 +293,8 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
         if plot_path
         else "",
         other_failures=() if error else _describe_other_failures(check, outcomes),
-        operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
-        conflict_edges=_describe_conflict(anomaly, calls, history) if anomaly else (),
+        operations=_describe_operations(view, history, faults) if view else (),
+        conflict_edges=_describe_conflict(view) if view else (),
         cluster_state=None
         if anomaly
         else _build_cluster_state(history, faults, failure_time, failure_time),
@@ -480,28 +477,26 @@ def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -
 
 
 def _describe_operations(
-    anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
+    view: ProofView, history: History, faults: Sequence[FaultInterval]
 ) -> tuple[ReportedOperation, ...]:
     """Return the failure report's entry for each operation of an anomaly's counterexample."""
-    positions = anomaly.proof.positions
-    names = anomaly.proof.names
+    positions = view.proof.positions
+    blamed = (view.proof.culprit, *view.proof.blamed)
     operations = []
-    violation = sanitize_line(anomaly.proof.label) or "cannot be linearized"
-    for index in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
-        call = calls[index]
+    for index, call in view.select_calls(MAX_OPERATIONS).items():
         position = call.completion.position if call.completion else UNSET
         position_text = positions.get(index, "")
         if not position_text and position not in (UNSET, None):
             position_text = _format_position(position)
-        if anomaly.proof.cites_micro_ops:
-            description = format_op_label(anomaly, call).removeprefix(f"{names.get(index)}: ")
+        if view.is_about_transactions:
+            description = format_transaction(view.proof, call)
         else:
             description = _describe_call_in_full(call)
 
         operations.append(
             ReportedOperation(
                 index=index,
-                name=names.get(index, ""),
+                name=view.items[index].name,
                 process=call.invoke.process,
                 client=format_client(call.invoke),
                 node=call.served_by,
@@ -511,9 +506,7 @@ def _describe_operations(
                 outcome=call.outcome,
                 interval=format_call_interval(call),
                 position=position_text,
-                violation=violation
-                if index in (anomaly.proof.culprit, *anomaly.proof.blamed)
-                else "",
+                violation=(view.label or "cannot be linearized") if index in blamed else "",
                 cluster_state=_build_cluster_state(
                     history, faults, call.invoke.time, call.end_time
                 ),
@@ -543,30 +536,21 @@ def _describe_call_in_full(call: Call) -> str:
     )
 
 
-def _describe_conflict(
-    anomaly: Anomaly, calls: Mapping[int, Call], history: History
-) -> tuple[str, ...]:
+def _describe_conflict(view: ProofView) -> tuple[str, ...]:
     """Return lines that explain why the counterexample's operations cannot be ordered.
 
     The lines refer to operations by their names in the report. Related observations and the
     anomaly's notes follow.
     """
-    op_indices = select_counterexample_ops(anomaly, calls, MAX_OPERATIONS)
-    observations = find_related_observations(anomaly, history)
-    lines = describe_edges(anomaly, calls, observations)
-    if omitted := len(anomaly.proof.ops) - len(op_indices) + anomaly.proof.omitted_op_count:
+    lines = describe_edges(view)
+    if omitted := view.op_count - min(len(view.calls), MAX_OPERATIONS):
         lines.append(f"{omitted:,} more operations are part of the contradiction")
     lines += [
         f"a client saw {op.f} {format_unquoted(op.value, MAX_LINE_CHARS)} at {format_time(op.time)}"
-        for op in observations[-MAX_OPERATIONS:]
+        for op in view.events[-MAX_OPERATIONS:]
     ]
-    return (
-        *lines,
-        *(
-            sanitize_line(note)[: 2 * MAX_LINE_CHARS]
-            for note in anomaly.proof.explanation[:MAX_NOTES]
-        ),
-    )
+    notes = view.proof.explanation[:MAX_NOTES]
+    return (*lines, *(sanitize_line(note)[: 2 * MAX_LINE_CHARS] for note in notes))
 
 
 def _build_cluster_state(

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import combinations, pairwise, permutations, product
 from math import inf
 from typing import Any, NamedTuple
@@ -26,11 +26,10 @@ import networkx as nx
 
 from tests.support.oracles.session_guarantees import GUARANTEES
 from tests.support.oracles.transaction_orders import HIDDEN, DrawnTxn, MicroOp, has_valid_order
-from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import Call
 from weaklink.harness.report.plots.shapes import Point
 from weaklink.harness.report.plots.transaction_layout import TransactionRow, lay_out_transactions
-from weaklink.harness.report.proof_text import format_conclusion, format_statement
+from weaklink.harness.report.proof_view import ProofView
 
 KIND_BY_TERM = {
     "reads-from": "wr",
@@ -73,18 +72,18 @@ class Drawing(NamedTuple):
     steps: dict[int, Step]
 
 
-def read_drawing(anomaly: Anomaly, calls: Mapping[int, Call]) -> Drawing:
+def read_drawing(view: ProofView) -> Drawing:
     """Return what the plot of an anomaly shows. The times are those of its timeline."""
-    layout = lay_out_transactions(anomaly, calls)
-    txns = {row.name.text: _read_row(row, calls[row.op]) for row in layout.rows}
-    sentences = [format_statement(anomaly, statement) for statement in anomaly.proof.edges]
+    layout = lay_out_transactions(view)
+    txns = {row.name.text: _read_row(row, view.calls[row.op]) for row in layout.rows}
+    sentences = view.sentences
     steps = {}
     for arrow in layout.arrows:
         number, *condition, words = arrow.label.text.split(": ")
         kind = KIND_BY_TERM[words.split("(")[1][:-1]] if arrow.head else "conflict"
         source = _find_end(layout.rows, arrow.points[0])
         target = _find_end(layout.rows, arrow.head[0] if arrow.head else arrow.points[-1])
-        is_solid = not arrow.statement.is_premise
+        is_solid = not arrow.edge.is_premise
         sentence = sentences[int(number) - 1]
         is_supposed = condition == ["supposed"]
         steps[int(number)] = Step(kind, source, target, sentence, True, is_solid, is_supposed)
@@ -94,7 +93,7 @@ def read_drawing(anomaly: Anomaly, calls: Mapping[int, Call]) -> Drawing:
         (read,) = (End(row.name.text, i) for i, cell in enumerate(row.cells) if cell.is_cited)
         steps[1] = Step("", read, read, sentences[0], False, False)
     assert len(steps) == len(sentences)
-    return Drawing(anomaly.finding.details["level"], format_conclusion(anomaly), txns, steps)
+    return Drawing(view.level, view.conclusion, txns, steps)
 
 
 def _read_row(row: TransactionRow, call: Call) -> DrawnTxn:

@@ -24,8 +24,7 @@ from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.transactions import cycle_reduction, proof_statements
 from weaklink.checker.transactions.isolation_levels import LEVELS, REPEATABLE_READ
 from weaklink.harness.history.history import History
-from weaklink.harness.report.proof_text import get_broken_rule
-from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.report.proof_view import ProofView
 
 # The order of the two writes of x is inferred from T1's read.
 OLDER_VERSION = isolation_levels.to_history(parse_sessions("wx1", "rx1 wx2 wy2", "ry2 rx1"))
@@ -36,14 +35,14 @@ DIRTY_WRITE = CASES["dirty write"][2]
 
 def draw(history: History) -> Drawing:
     anomaly = check_history(history, level="snapshot isolation").anomalies[0]
-    return read_drawing(anomaly, index_calls(history))
+    return read_drawing(ProofView(anomaly, history))
 
 
 def verify_anomaly(anomaly: Anomaly, history: History) -> None:
-    verify_drawing(read_drawing(anomaly, index_calls(history)))
+    verify_drawing(read_drawing(ProofView(anomaly, history)))
     steps = tuple(edge for edge in anomaly.proof.edges if not edge.is_premise)
     assert len(steps) == 1 or anomaly.proof.cycle == steps
-    assert get_broken_rule(anomaly)
+    assert ProofView(anomaly, history).rule
     if anomaly.proof.cycle:
         cited = {
             op
@@ -59,7 +58,7 @@ def verify_minimality(anomalies: Sequence[Anomaly], history: History) -> None:
         return  # A read that is wrong by itself also yields cycles, which are redundant.
     kinds = {anomaly.kind for anomaly in anomalies}
     for anomaly in anomalies:
-        smaller = list_smaller_cycles(read_drawing(anomaly, index_calls(history)))
+        smaller = list_smaller_cycles(read_drawing(ProofView(anomaly, history)))
         assert smaller <= kinds - {anomaly.kind}
 
 

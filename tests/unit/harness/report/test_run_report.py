@@ -31,7 +31,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.plots import anomaly as picture
-from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.text.verdicts import summarize_verdicts
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import CheckOutcome, compare_with_expected
@@ -190,7 +190,7 @@ def test_anomaly_plot_is_deterministic(tmp_path: Path) -> None:
     history, anomaly = conflicting_cas_example()
     outputs = set()
     for _ in range(2):
-        picture.plot_anomaly(tmp_path / "x.svg", anomaly, index_calls(history), [], title="t")
+        picture.plot_anomaly(tmp_path / "x.svg", ProofView(anomaly, history), [], title="t")
         outputs.add(tuple(path.read_bytes() for path in sorted(tmp_path.glob("x.*"))))
     ((png, svg),) = outputs
     assert png and b"compare-and-sets" in svg

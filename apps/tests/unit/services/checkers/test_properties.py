@@ -20,7 +20,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok
-from weaklink.harness.report.plots.anomaly import compute_time_window
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.results.outcomes import compare_with_expected
 
 OPERATIONS = parse_custom_operations(
@@ -104,7 +104,7 @@ def test_plot_of_lost_order_extends_to_the_next_fault() -> None:
     lines = [*order_ops(0, 1, 1, ok), *kills, query_result(20, [])]
     (anomaly,) = check_property(EVENTUALLY_PROPERTY, *lines).anomalies
     assert anomaly.message.endswith(" was acknowledged at 2 s, 3 s before kill worker1")
-    start, end = compute_time_window(anomaly, {0: build_history(*lines).calls[0]})
+    start, end = ProofView(anomaly, build_history(*lines)).window
     assert start < 1 * SECOND and 5 * SECOND < end < 9 * SECOND
 
 

@@ -12,8 +12,7 @@ from weaklink.checker.bounded_staleness import BoundedStalenessChecker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.linearizability.prove.messages.stories import PROOF_ONLY_NOTE
 from weaklink.checker.lookup import resolve_model
-from weaklink.harness.report.proof_steps import describe_proof_items
-from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.report.proof_view import ProofView
 
 
 def make_op(start: int, end: int, f: str, value: Any, result: Any) -> list[Any]:
@@ -94,7 +93,7 @@ def test_long_read_is_labeled_with_the_element_that_it_lacks() -> None:
     history = build_history(*adds, ok_op(200, 201, 1, "read", [i for i in range(60) if i != 7]))
     checker = LinearizabilityChecker(resolve_model("set"))
     (anomaly,) = checker.check(history, default_budget()).anomalies
-    items = describe_proof_items(anomaly, index_calls(history))
+    items = ProofView(anomaly, history).items
     assert [item.text for item in items.values()] == ["add 7 ✓", "read → 59 items, without 7"]
 
 

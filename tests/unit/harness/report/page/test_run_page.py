@@ -25,7 +25,7 @@ from weaklink.harness.recording.builder import MAX_RECORDING_BYTES
 from weaklink.harness.recording.message_log import MessageLogWriter
 from weaklink.harness.recording.recording import MessageOutcome
 from weaklink.harness.report.page import page_data
-from weaklink.harness.report.page.anomaly_view import choose_linearization_points
+from weaklink.harness.report.page.anomaly_panel import choose_linearization_points
 from weaklink.harness.report.page.node_periods import find_node_periods
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary

@@ -31,21 +31,20 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK, observation
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
-from weaklink.harness.report.plots.anomaly import NO_CYCLE_NOTE, plot_anomaly
+from weaklink.harness.report.plots.anomaly import plot_anomaly
+from weaklink.harness.report.plots.anomaly_timeline import NO_CYCLE_NOTE
 from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.sketch import Sketch
-from weaklink.harness.report.swimlanes import index_calls, list_observations
+from weaklink.harness.report.proof_view import ProofView
 
 
 def draw(directory: Path, history: History, anomaly: Anomaly, title: str = "Title") -> Figure:
     with record_figures() as figures:
         plot_anomaly(
             directory / "anomaly.svg",
-            anomaly,
-            index_calls(history),
+            ProofView(anomaly, history),
             fault_bands.list_background_bands(history),
-            list_observations(history.ops),
             title=title,
             png=False,
         )
@@ -268,3 +267,11 @@ def test_header_states_the_rule_and_leaves_faults_to_the_timeline(tmp_path: Path
     text = " ".join(list_texts(draw(tmp_path, history, anomaly)))
     assert "The rule: A read must have every element" in text
     assert "had been acknowledged" in text and "352 ms after" not in text
+
+
+def test_label_is_in_the_message_but_only_drawn_at_the_culprit(tmp_path: Path) -> None:
+    history, anomaly = stale_read_example()
+    anomaly = replace(with_proof(anomaly, label="went back"), is_labeled=True)
+    assert anomaly.message.startswith(f"went back: {anomaly.description}")
+    texts = list_texts(draw(tmp_path, history, anomaly))
+    assert [text for text in texts if "ent back" in text] == ["went back"]

@@ -20,13 +20,13 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.page.run_page import _list_run_facts
 from weaklink.harness.report.plots import anomaly, timeline
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.swimlanes import (
     SESSION_MARK,
     WATCH_EVENT_MARK,
     build_marks,
     count_observations,
     describe_observation,
-    index_calls,
     list_observations,
 )
 from weaklink.harness.results.checked_run import CheckedRun
@@ -106,10 +106,8 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
         violation = Anomaly("wrong event: ...", proof, (0, 9 * MS))
         anomaly.plot_anomaly(
             path,
-            violation,
-            index_calls(history),
+            ProofView(violation, history),
             [],
-            list_observations(history.ops),
             title="t",
             png=False,
         )
@@ -135,10 +133,8 @@ def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
     violation = Anomaly("lost watch: ...", proof, (0, 9 * MS))
     anomaly.plot_anomaly(
         path,
-        violation,
-        index_calls(history),
+        ProofView(violation, history),
         [],
-        list_observations(history.ops),
         title="t",
         png=False,
     )

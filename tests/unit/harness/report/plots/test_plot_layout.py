@@ -12,16 +12,13 @@ from hypothesis import given, strategies as st
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.proof import Proof, make_vertices
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, invoke, ok
 from weaklink.harness.report.plots import latency, timeline
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.time_scale import build_time_scale
-from weaklink.harness.report.swimlanes import (
-    MAX_COUNTEREXAMPLE_OPS,
-    index_calls,
-    select_counterexample_ops,
-)
+from weaklink.harness.report.proof_view import ProofView
+from weaklink.harness.report.swimlanes import index_calls
 
 
 def svg_text(path: Path) -> str:
@@ -95,14 +92,15 @@ def test_nearest_ops_are_centered_on_the_given_time(builder: Any) -> None:
 
 
 def test_large_counterexample_plots_ops_nearest_to_the_violation() -> None:
-    calls = {i: Call(invoke("read", time=i * MS, process=i), None) for i in range(0, 400, 2)}
+    history = History([invoke("read", time=i * MS, process=i) for i in range(400)])
+    calls = range(0, 400, 2)
     anomaly = Anomaly(
         "",
         Proof(make_vertices(tuple(calls), culprit=200)),
         window=(0, 400 * MS),
     )
-    core = select_counterexample_ops(anomaly, calls)
-    assert len(core) == MAX_COUNTEREXAMPLE_OPS and 200 in core and min(core) == 178
+    core = ProofView(anomaly, history).select_calls(12)
+    assert len(core) == 12 and 200 in core and min(core) == 178
 
 
 def test_ops_without_index_are_indexed_by_position() -> None:

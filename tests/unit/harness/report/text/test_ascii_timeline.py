@@ -10,13 +10,15 @@ from tests.support.builders.anomalies import with_proof
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.proof import ProofEdge, make_vertices
 from weaklink.harness.history.history import History
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.swimlanes import index_calls
-from weaklink.harness.report.text.ascii_timeline import anomaly_to_dict, format_timeline
+from weaklink.harness.report.text.anomaly_json import anomaly_to_dict
+from weaklink.harness.report.text.ascii_timeline import format_timeline
 
 
 def test_bars_show_real_time_order(stale_read_anomaly: tuple[History, Anomaly]) -> None:
     history, anomaly = stale_read_anomaly
-    output = format_timeline(anomaly, index_calls(history))
+    output = format_timeline(ProofView(anomaly, history))
     bars = {line.split()[2]: line for line in output if "process" in line}
     assert len(bars) == 3
     assert bars["2"].rindex("|") < bars["3"].index("|")
@@ -28,7 +30,7 @@ def test_timeline_is_ascii_except_for_history_values(
 ) -> None:
     history, anomaly = example_anomaly
     non_ascii = {
-        c for line in format_timeline(anomaly, index_calls(history)) for c in line if ord(c) > 127
+        c for line in format_timeline(ProofView(anomaly, history)) for c in line if ord(c) > 127
     }
     assert non_ascii <= {"ü"}  # This character occurs in a value in the history.
 
@@ -39,9 +41,7 @@ def test_timeline_needs_only_the_counterexample_calls(
     history, anomaly = stale_read_anomaly
     selected_calls = index_calls(history, set(anomaly.proof.ops))
     assert set(selected_calls) == set(anomaly.proof.ops)
-    assert format_timeline(anomaly, selected_calls) == format_timeline(
-        anomaly, index_calls(history)
-    )
+    assert selected_calls.items() <= index_calls(history).items()
 
 
 def test_start_states_and_irrelevant_response_are_marked(builder: Any) -> None:
@@ -63,7 +63,7 @@ def test_start_states_and_irrelevant_response_are_marked(builder: Any) -> None:
         verified=True,
         start_states=("1", "another value"),
     )
-    text = format_timeline(anomaly, index_calls(history))
+    text = format_timeline(ProofView(anomaly, history))
     assert text[0] == (
         "3 operations that cannot be put in any valid order, from any starting state "
         "(checked in isolation):"
@@ -80,7 +80,8 @@ def test_start_states_and_irrelevant_response_are_marked(builder: Any) -> None:
 def test_untimed_history_shows_no_timestamps(stale_read_anomaly: tuple[History, Anomaly]) -> None:
     history, anomaly = stale_read_anomaly
     assert not any(
-        " s" in line for line in format_timeline(anomaly, index_calls(history), timed=False)[1:4]
+        " s" in line
+        for line in format_timeline(ProofView(anomaly, History(history.ops, is_timed=False)))[1:4]
     )
 
 
@@ -93,7 +94,7 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
         verified=True,
         omitted_op_count=70,
     )
-    text = format_timeline(anomaly, index_calls(history))
+    text = format_timeline(ProofView(anomaly, history))
     assert (
         text[0] == "the last 20 of 100 operations that cannot be put in any valid order "
         "(checked in isolation):"
@@ -103,7 +104,7 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
         b.build_anomaly(history, writes[:1], writes[0], [], "said"), verified=True
     )
     header = "one operation that cannot be put in any valid order (checked in isolation):"
-    assert format_timeline(single_op_anomaly, index_calls(history))[0] == header
+    assert format_timeline(ProofView(single_op_anomaly, history))[0] == header
 
 
 def test_short_op_late_in_history_shows_its_duration(builder: Any) -> None:
@@ -112,7 +113,7 @@ def test_short_op_late_in_history_shows_its_duration(builder: Any) -> None:
     write = b.add_op(1, "write", 1, 10, 20)
     history = b.build_history()
     text = format_timeline(
-        b.build_anomaly(history, [write, read], read, [], "said"), index_calls(history)
+        ProofView(b.build_anomaly(history, [write, read], read, [], "said"), history)
     )
     assert text[1].endswith("10 ns to 20 ns")
     assert text[2].endswith("5547.000 s, for 12 us; cannot be linearized")

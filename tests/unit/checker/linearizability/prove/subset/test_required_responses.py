@@ -38,6 +38,7 @@ from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.report.edge_kinds import get_edge_kind
+from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.ascii_timeline import _to_ascii, format_timeline
 from weaklink.harness.results.history_loader import load
@@ -66,7 +67,7 @@ def explain_history(model: Any, history: History) -> ExplainedHistory | None:
         anomaly = replace(
             anomaly, proof=replace(anomaly.minimal_proof, exhibits=anomaly.proof.exhibits)
         )
-    return ExplainedHistory(model, history, anomaly, format_timeline(anomaly, index_calls(history)))
+    return ExplainedHistory(model, history, anomaly, format_timeline(ProofView(anomaly, history)))
 
 
 @cache

@@ -14,20 +14,14 @@ from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.recording.focus import find_stuck_time
-from weaklink.harness.report.edge_kinds import get_edge_kind
-from weaklink.harness.report.page.transaction_graph import (
-    TransactionFigure,
-    build_transaction_figure,
-)
-from weaklink.harness.report.proof_steps import ProofItem, describe_proof_items
-from weaklink.harness.report.swimlanes import (
-    find_related_observations,
-    get_return_time,
-    select_counterexample_ops,
-)
+from weaklink.harness.report.plots.transaction_graph import render_transaction_graph
+from weaklink.harness.report.plots.transaction_layout import lay_out_transactions
+from weaklink.harness.report.proof_view import ProofItem, ProofView
+from weaklink.harness.report.swimlanes import get_return_time
+from weaklink.harness.report.transaction_text import describe_notation
 from weaklink.nemesis.recorded.episodes import describe_episode_at
 
-MAX_COUNTEREXAMPLE_OPS = 60  # Per anomaly, besides those of its cycle.
+MAX_OPS_WITHOUT_CYCLE = 60  # Per anomaly. A cycle is always shown with all its operations.
 
 
 class ViewerStep(Struct, frozen=True):
@@ -87,23 +81,15 @@ class PageAnomaly(Struct, frozen=True):
         return indices
 
 
-class CycleStep(Struct, frozen=True):
-    """An operation or event of a dependency cycle, and why it must precede the next one."""
-
-    op: int
-    edge_name: str
-    reason: str
-    evidence: tuple[int, ...]
-
-
-class AnomalyView(Struct, frozen=True):
-    """An anomaly, and the text that explains why it is wrong.
+class AnomalyPanel(Struct, frozen=True):
+    """What the page says about one failure. report_proof.html.j2 renders it.
 
     Attributes:
         description: The checker's explanation. It may have several lines.
-        op_labels: The text and the route of each named operation, by invocation index.
-        event_labels: The text of each event in the proof, by its index.
-        graph: The graph of a transaction anomaly, which replaces `cycle`.
+        view: Its proof, if it has one.
+        items: The items of the proof, and the other operations of its partial linearizations.
+        graph: The SVG of a proof about transactions, or "".
+        notation: How to read `graph`.
         remedy: What the user can do about an unknown verdict or an error, or "".
         episode: A phrase that names the episode in which a violation appeared, or "".
     """
@@ -111,17 +97,17 @@ class AnomalyView(Struct, frozen=True):
     anomaly: PageAnomaly
     description: str
     notes: Sequence[str] = ()
-    op_labels: Mapping[int, tuple[str, str]] = {}
-    event_labels: Mapping[int, str] = {}
-    cycle: Sequence[CycleStep] = ()
-    graph: TransactionFigure | None = None
+    view: ProofView | None = None
+    items: Mapping[int, ProofItem] = {}
+    graph: str = ""
+    notation: str = ""
     remedy: str = ""
     episode: str = ""
 
 
-def build_anomaly_view(
+def build_anomaly_panel(
     title: str, anomaly: Anomaly, calls: Mapping[int, Call], history: History
-) -> AnomalyView:
+) -> AnomalyPanel:
     """Describe a counterexample.
 
     Args:
@@ -130,18 +116,14 @@ def build_anomaly_view(
         calls: The history's client operations, by invocation index.
         history: The run's history.
     """
-    items = describe_proof_items(anomaly, calls, find_related_observations(anomaly, history))
-    cycle = _build_cycle_steps(anomaly)
-    indices = set(select_counterexample_ops(anomaly, calls, MAX_COUNTEREXAMPLE_OPS))
-    indices.update(index for step in cycle for index in (step.op, *step.evidence) if index in calls)
-    if anomaly.proof.cites_micro_ops:
-        indices.update(index for index in anomaly.proof.ops if index in calls)
+    view = ProofView(anomaly, history)
+    shown = view.calls if view.proof.edges else view.select_calls(MAX_OPS_WITHOUT_CYCLE)
     violating_call = None if anomaly.proof.culprit is None else calls.get(anomaly.proof.culprit)
     page_anomaly = PageAnomaly(
         title=title,
         time=violating_call.last_op.time if violating_call else anomaly.window[1],
         violating_op=anomaly.proof.culprit if violating_call else None,
-        ops=tuple(sorted(indices)),
+        ops=tuple(shown),
         op_names=anomaly.proof.names,
         observations=anomaly.proof.events,
         linearizations=tuple(
@@ -149,27 +131,27 @@ def build_anomaly_view(
             for linearization in anomaly.proof.list_exhibits(PartialLinearization)
         ),
     )
-    evidence = [calls[index] for index in page_anomaly.list_named_ops()]
-    op_labels = {}
-    for index in page_anomaly.list_named_ops():
-        call = calls[index]
-        item = items.get(index) or ProofItem("", format_call_label(call), format_route(call))
-        op_labels[index] = item.label, sanitize_line(item.origin)
-    return AnomalyView(
+    named = {index: calls[index] for index in page_anomaly.list_named_ops()}
+    items = {
+        index: ProofItem("", format_call_label(call), sanitize_line(format_route(call)))
+        for index, call in named.items()
+    }
+    layout = lay_out_transactions(view) if view.is_about_transactions else None
+    return AnomalyPanel(
         page_anomaly,
         sanitize_line(anomaly.message),
-        notes=_list_notes(anomaly, indices),
-        episode=sanitize_line(describe_episode_at(history, page_anomaly.time, evidence)),
-        op_labels=op_labels,
-        event_labels={index: item.label for index, item in items.items() if index not in calls},
-        cycle=cycle,
-        graph=build_transaction_figure(anomaly, calls),
+        _list_notes(view, len(shown)),
+        view,
+        items | view.items,
+        graph=render_transaction_graph(layout) if layout else "",
+        notation=describe_notation(layout.cell_texts) if layout else "",
+        episode=sanitize_line(describe_episode_at(history, page_anomaly.time, named.values())),
     )
 
 
-def build_failure_view(
+def build_failure_panel(
     title: str, result: CheckResult, history: History, remedy: str = ""
-) -> AnomalyView:
+) -> AnomalyPanel:
     """Describe a result that has no counterexample, such as a crash or an outage.
 
     Args:
@@ -199,33 +181,19 @@ def build_failure_view(
     notes = []
     if not isinstance(time, int):
         notes.append("This has no recorded time, so it is shown at the end.")
-    return AnomalyView(anomaly, "\n".join(lines), notes, remedy=remedy, episode=episode)
+    return AnomalyPanel(anomaly, "\n".join(lines), notes, remedy=remedy, episode=episode)
 
 
-def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:
-    notes = list(anomaly.proof.explanation)
-    if anomaly.proof.start_states:
-        notes.append(
-            f"The state before these operations: {' or '.join(anomaly.proof.start_states)}."
-        )
-    involved = set(anomaly.proof.ops)
-    if omitted := len(involved - shown_ops) + anomaly.proof.omitted_op_count:
+def _list_notes(view: ProofView, shown_count: int) -> list[str]:
+    proof = view.proof
+    notes = list(proof.explanation)
+    if proof.start_states:
+        notes.append(f"The state before these operations: {' or '.join(proof.start_states)}.")
+    if omitted := view.op_count - shown_count:
         notes.append(f"Further operations in the contradiction: {omitted:,}.")
-    if anomaly.proof.verified is False:
+    if proof.verified is False:
         notes.append("It is undecided whether these operations contradict each other in isolation.")
     return [sanitize_line(note) for note in notes]
-
-
-def _build_cycle_steps(anomaly: Anomaly) -> list[CycleStep]:
-    return [
-        CycleStep(
-            edge.source.op,
-            get_edge_kind(edge.kind).title,
-            sanitize_line(edge.reason),
-            tuple(anomaly.proof.list_evidence(edge)),
-        )
-        for edge in anomaly.proof.cycle
-    ]
 
 
 def _build_linearization(
