@@ -4,9 +4,9 @@ on:
   schedule: [{cron: "17 2 * * *"}]
   push:
     branches: [main]
-    paths: ["harness/*/vm/**", "tests/integration/vm/**", .github/workflows/vm.yml]
+    paths: ["harness/drivers/vm/**", "harness/replay/**", harness/run/guest_main.py, "tests/integration/vm/**", .github/workflows/vm.yml]
   pull_request:
-    paths: ["harness/*/vm/**", "tests/integration/vm/**", .github/workflows/vm.yml]
+    paths: ["harness/drivers/vm/**", "harness/replay/**", harness/run/guest_main.py, "tests/integration/vm/**", .github/workflows/vm.yml]
   workflow_dispatch:
 permissions:
   contents: read

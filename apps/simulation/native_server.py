@@ -535,7 +535,7 @@ class NativeServer(GuestProcess):
         """Return the offset that clock faults have applied to the server's wall clock.
 
         This also writes the offset and the number of clock reads to the control file, as evidence
-        of the fault (see live/faketime.py).
+        of the fault (see live/clocks/faketime.py).
         """
         if (control := self._clock_control) is None:
             return 0

@@ -5,14 +5,14 @@ events, and the Python API passes them to a callback. Closing a generator stops 
 saves its results.
 
 The first two are each a `CaseSource`, which yields batches of runs and assesses their results. One
-`Campaign` executes the runs, shrinks the failures, and records them in the store's failure
+`Campaign` executes the runs, shrinks the failures, and records them in the failure
 database. `CampaignBudget` decides when to shrink, and accounts for the time.
 
 A system declares the faults that it tolerates and its safe settings, and the fuzzer avoids no
 combination of them. A database also declares its guarantees, from each of which `guarantee_plans`
 makes a base plan.
 
-Each run is passed the signatures that are accepted for its plan. The runner marks those checks
+Each run is passed the signatures that are accepted for its plan. The run marks those checks
 before it chooses the run's signature, so a new violation next to an accepted one is saved, reported
 and shrunk like any other.
 """

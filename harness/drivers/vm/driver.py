@@ -24,7 +24,7 @@ from weaklink.nemesis.actions import STALL_ACTIONS, Action, ActionResult, StallA
 
 
 class VmDriver(LiveDriver):
-    """The live driver, as it runs in the guest. The runner boots that guest first."""
+    """The live driver, as it runs in the guest. guest_run.py boots that guest first."""
 
     kind = DriverKind.VM
     supported_actions = LiveDriver.supported_actions | STALL_ACTIONS

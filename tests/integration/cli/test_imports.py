@@ -192,7 +192,14 @@ for system in ("raft", "zookeeper", "craq"):
         ("weaklink.harness.pytest_plugin", {"click", "msgspec", "weaklink.harness.base.errors"}),
         (
             "weaklink.harness.run.node_main",
-            {"yaml", "httpx", "weaklink.checker", "weaklink.workloads", "weaklink.nemesis.faults"},
+            {
+                "yaml",
+                "httpx",
+                "weaklink.checker.base",
+                "weaklink.checker.models",
+                "weaklink.workloads",
+                "weaklink.nemesis.faults",
+            },
         ),
     ],
     ids=["entry point", "pytest plugin", "live node"],

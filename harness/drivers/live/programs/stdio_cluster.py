@@ -1,7 +1,7 @@
 """The live cluster of programs that exchange JSON lines over standard input and output.
 
 The programs are children of the controller, which routes every message and applies link faults
-to it. No port is opened, and no privileges are needed. See contracts/stdio_node.py.
+to it. No port is opened, and no privileges are needed. See interfaces/stdio_node.py.
 """
 
 from __future__ import annotations

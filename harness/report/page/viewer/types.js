@@ -1,7 +1,7 @@
 // The viewer of a run's page. Its files are concatenated in any order, and share one scope.
 // All data is untrusted, so it is only ever inserted as text. Times are in nanoseconds.
 //
-// The first types mirror html/page_data.py and store/recording.py, which document their fields.
+// The first types mirror page_data.py and recording/recording.py, which document their fields.
 
 /** @typedef {[number, number]} Span */
 

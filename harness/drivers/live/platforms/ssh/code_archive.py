@@ -22,7 +22,16 @@ from weaklink.harness.base.project_imports import resolve_module_name
 
 PROJECT_PACKAGE = "weaklink"
 # The parts of the package that nodes and agents may import.
-AGENT_PARTS = ("__init__.py", "bench", "harness", "nemesis", "systems")
+AGENT_PARTS = (
+    "__init__.py",
+    "bench/",
+    "checker/__init__.py",
+    "checker/interface.py",
+    "checker/proof/",
+    "harness/",
+    "nemesis/",
+    "systems/",
+)
 TEMPLATES_PREFIX = f"{PROJECT_PACKAGE}/harness/report/templates/"
 # In a checkout, an optional package has these directories next to its code.
 DEVELOPMENT_DIRECTORIES = ("bench", "docs", "tests")
@@ -63,7 +72,7 @@ def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
     project = [
         (name, path)
         for name, path in _project_files()
-        if name.split("/")[1] in AGENT_PARTS and not name.startswith(TEMPLATES_PREFIX)
+        if name.partition("/")[2].startswith(AGENT_PARTS) and not name.startswith(TEMPLATES_PREFIX)
     ]
     if ":" in system:
         project += _user_module_files(resolve_module_name(system.partition(":")[0]))
