@@ -149,13 +149,18 @@ def test_harness_has_at_most_five_top_level_modules() -> None:
     assert len(list((ROOT / "harness").glob("*.py"))) <= 5
 
 
-def test_every_harness_and_nemesis_package_belongs_to_a_layer_or_lists_its_importers() -> None:
+def test_every_package_belongs_to_a_layer_or_lists_its_importers() -> None:
     config = tomllib.loads((ROOT / "pyproject.toml").read_text())
     contracts = config["tool"]["importlinter"]["contracts"]
     layers = [layer for contract in contracts for layer in contract.get("layers", ())]
     listed = {name for layer in layers for name in re.split(" [|:] ", layer)}
     listed |= {name for contract in contracts for name in contract.get("protected_modules", ())}
-    split_packages = {"weaklink.harness", "weaklink.harness.machine", "weaklink.nemesis"}
+    split_packages = {
+        "weaklink.checker",
+        "weaklink.harness",
+        "weaklink.harness.machine",
+        "weaklink.nemesis",
+    }
     for package in split_packages:
         assert import_graph().find_children(package) <= listed | split_packages
 
