@@ -165,6 +165,14 @@ def test_every_package_belongs_to_a_layer_or_lists_its_importers() -> None:
         assert import_graph().find_children(package) <= listed | split_packages
 
 
+def test_architecture_page_describes_every_package() -> None:
+    text = (ROOT / "ARCHITECTURE.md").read_text()
+    parents = ("checker", "harness", "harness/drivers", "nemesis")
+    packages = [path.parent for name in parents for path in (ROOT / name).glob("*/__init__.py")]
+    directories = [f"{package.relative_to(ROOT)}/" for package in packages]
+    assert [directory for directory in directories if f"| [{directory}" not in text] == []
+
+
 # The files that may spell out the names of faults. All others ask nemesis/catalog.py.
 FILES_THAT_NAME_FAULTS = (
     "nemesis/*",

@@ -1,1 +1,9 @@
-"""The interfaces that systems, workloads, drivers and checkers implement."""
+"""What systems, workloads and drivers implement and declare.
+
+- `system` has what all systems share. `state_machine`, `external_system` and `stdio_node` have the
+  three kinds of system.
+- `workload` and `service_check` describe what clients do.
+- `driver` and `driver_kind` describe what executes a run.
+
+The interfaces of faults and checkers are in nemesis/actions.py and checker/interface.py.
+"""
