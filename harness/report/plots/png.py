@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, Literal
 
 from matplotlib.artist import Artist
 from matplotlib.collections import LineCollection
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
-from matplotlib.patches import BoxStyle, FancyBboxPatch, Polygon
+from matplotlib.patches import FancyBboxPatch, Polygon
 from matplotlib.text import Text
 
 from weaklink.harness.report.plots.figures import create_figure, encode_png, use_plot_style
@@ -26,7 +26,11 @@ from weaklink.harness.report.plots.shapes import (
     TextShape,
 )
 
-_ALIGNMENTS = {"start": "left", "middle": "center", "end": "right"}
+_ALIGNMENTS: dict[str, Literal["left", "center", "right"]] = {
+    "start": "left",
+    "middle": "center",
+    "end": "right",
+}
 
 
 def render_png(shapes: Iterable[Shape], width: float, height: float) -> bytes:
@@ -52,7 +56,7 @@ def _make_artists(shapes: Iterable[Shape]) -> Iterator[Artist]:
             case TextShape():
                 yield _make_text(shape)
             case BoxShape(area, style, radius):
-                corners = BoxStyle("round", pad=0, rounding_size=radius)
+                corners = f"round,pad=0,rounding_size={radius:.2f}"
                 yield FancyBboxPatch(
                     (area.left, area.top), area.width, area.height, corners, **_to_options(style)
                 )
