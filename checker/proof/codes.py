@@ -209,8 +209,8 @@ class FindingCode(BaseFindingCode):
     CLUSTER_OVERLOADED = Rule(
         "cluster-overloaded",
         meaning=(
-            "Unknown: a simulated system missed its time limit for making progress or did not "
-            "recover, but a link or node was [overloaded](fault-tolerance.md#overload)."
+            "Unknown: a system missed its time limit for making progress or did not recover, "
+            "but a link or node may have been [overloaded](fault-tolerance.md#overload)."
         ),
         remedy=(
             "Lower the load or the service times, or raise the bandwidth or the system's timeouts."

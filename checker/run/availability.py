@@ -50,6 +50,7 @@ class AvailabilityChecker:
         requests_may_wait: Whether any request may take arbitrarily long in a healthy system, as
             in a recipe that waits for other clients.
         has_capacity_limit: Whether the clients can overload a healthy system.
+        has_hidden_backlogs: Whether the history would not show that, as in a live run.
         clients_retry: Whether clients repeat a request that a fault has lost.
     """
 
@@ -62,6 +63,7 @@ class AvailabilityChecker:
         allow_late_recovery: bool = True,
         requests_may_wait: bool = False,
         has_capacity_limit: bool = False,
+        has_hidden_backlogs: bool = False,
         clients_retry: bool = False,
         nodes: Sequence[str] = (),
     ) -> None:
@@ -72,6 +74,7 @@ class AvailabilityChecker:
         self._allow_late_recovery = allow_late_recovery
         self._requests_may_wait = requests_may_wait
         self._has_capacity_limit = has_capacity_limit
+        self._has_hidden_backlogs = has_hidden_backlogs
         self._clients_retry = clients_retry
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -148,7 +151,7 @@ class AvailabilityChecker:
         recovery = RecoveryVerdict(
             history, self._recovery_time, data, allow_late_recovery=self._allow_late_recovery
         )
-        problem = recovery.find_lasting_problem()
+        problem = recovery.find_lasting_problem(has_hidden_backlogs=self._has_hidden_backlogs)
         if not (problem or self._requests_may_wait):
             problem = recovery.find_hung_request(
                 clients_retry=self._clients_retry, has_capacity_limit=self._has_capacity_limit

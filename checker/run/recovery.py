@@ -84,8 +84,11 @@ class RecoveryVerdict:
             if request.is_served or request.node not in exempt
         ]
 
-    def find_lasting_problem(self) -> RecoveryProblem | None:
-        """Return the verdict on a failure of the service check or of a final read, if any."""
+    def find_lasting_problem(self, *, has_hidden_backlogs: bool) -> RecoveryProblem | None:
+        """Return the verdict on a failure of the service check or of a final read, if any.
+
+        `has_hidden_backlogs` says that a limited bandwidth may have caused one without a trace.
+        """
         if gap := find_unhealed_fault(self._faults, self._data):
             return gap
         failure = self._report.failure or self._find_failed_final_read()
@@ -102,6 +105,12 @@ class RecoveryVerdict:
         if request and (backlog := find_backlog(self._history, request.start, request.end)):
             return FindingCode.CLUSTER_OVERLOADED.finding(
                 f"{message}; the cause may be overload, because {backlog}", time_ns=request.start
+            )
+        if request and has_hidden_backlogs:
+            return FindingCode.CLUSTER_OVERLOADED.finding(
+                f"{message}; the cause may be the limited bandwidth, whose queues only a "
+                "simulated run measures",
+                time_ns=request.start,
             )
         if request and (doubt := self._find_doubt(failure, request)):
             reason, remedy = doubt

@@ -149,6 +149,7 @@ class CheckerBuilder:
             allow_late_recovery=plan.recovery_time is None,
             requests_may_wait=is_composed,
             has_capacity_limit=bool(plan.service_times) or limits_bandwidth(plan),
+            has_hidden_backlogs=limits_bandwidth(plan) and not plan.driver.is_simulated,
             clients_retry=plan.system.name in STATE_MACHINE_SYSTEMS,
             nodes=self._built.nodes,
         )

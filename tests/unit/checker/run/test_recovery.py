@@ -535,3 +535,17 @@ def test_leader_may_change_between_the_steps_of_one_client(serves_cas: bool, ver
         return request.node != f"n{len(swaps) // 8 % 3 + 1}" and "status-503"
 
     assert judge(script, workload="cas-register") == verdict
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("has_hidden_backlogs", "code"), [(False, "service-stopped"), (True, "cluster-overloaded")]
+)
+def test_backlog_that_a_live_run_cannot_see_may_explain_a_failure(
+    has_hidden_backlogs: bool, code: str
+) -> None:
+    _, history = run_script(lambda request: request.is_after and "timeout")
+    checker = AvailabilityChecker(has_hidden_backlogs=has_hidden_backlogs)
+    assert [finding.code for finding in checker.check(history, UnlimitedBudget()).findings] == [
+        code
+    ]
