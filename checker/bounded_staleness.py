@@ -75,15 +75,16 @@ from weaklink.checker.linearizability.decide.scheduler import KeyScheduler
 from weaklink.checker.linearizability.decide.search.common import MemoryMeter, SearchProgress
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_op_table
-from weaklink.checker.linearizability.prove.counterexample import ViolationExplanation
+from weaklink.checker.linearizability.prove.key_violation import KeyViolation
 from weaklink.checker.linearizability.prove.messages import phrases
 from weaklink.checker.linearizability.prove.objects import counters_and_lists
-from weaklink.checker.linearizability.prove.provers import explain_key
+from weaklink.checker.linearizability.prove.provers import ExplainedKey
 from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.proof import ProofEdge
 from weaklink.checker.proof.rules import Rule
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.text import pluralize
@@ -318,14 +319,15 @@ class _KeyStalenessCheck:
         newer, older = conflict.ops[:2]  # `newer` returned before `older` was called.
         if older.f != "read":
             last = max(newer, older, key=lambda op: op.ret if op.is_certain else -1)
-            explanation = counters_and_lists.explain_violation(self._history, conflict, last)
+            message = counters_and_lists.describe_inversion(self._history, conflict, last)
             first, second = self._name_ops(newer, older)
             argument = (
                 f"{first} finished before {second} began, and only reads may lag. So {second} had "
                 f"to come after {first}, but the order of the versions puts it before."
             )
-            explanation = replace(explanation, argument=argument)
-            return self._build_rule_anomaly(WRITES_REORDERED, explanation, last)
+            return self._build_rule_anomaly(
+                WRITES_REORDERED, message, last, conflict.ops, conflict.kind, argument
+            )
 
         lag = next(lag for lag in _find_lagging_reads(self.observations) if lag.read == older)
         lag_text = f"{pluralize(lag.versions, 'version')} behind, but {limit_text}"
@@ -338,17 +340,11 @@ class _KeyStalenessCheck:
             f"{newest_version - max_versions} or a later one. It returned version {version}, "
             f"which is {lag.versions} behind."
         )
-        explanation = ViolationExplanation(
-            FindingCode.TOO_MANY_VERSIONS_BEHIND,
-            (lag.newest, older),
-            f"{phrases.format_after(self._history, older, lag.newest)}: {lag_text}",
-            conflict.kind,
-            argument=argument,
-        )
-        rule = explanation.code.rule.reword(
+        message = f"{phrases.format_after(self._history, older, lag.newest)}: {lag_text}"
+        rule = FindingCode.TOO_MANY_VERSIONS_BEHIND.rule.reword(
             label="too far behind", headline=f"a read was {lag_text}"
         )
-        return self._build_rule_anomaly(rule, explanation, older)
+        return self._build_rule_anomaly(rule, message, older, [lag.newest], conflict.kind, argument)
 
     def _name_ops(self, *ops: Operation) -> list[str]:
         return name_calls(*(phrases.get_call(self._history, op.op_id) for op in ops))
@@ -372,10 +368,9 @@ class _KeyStalenessCheck:
             make_edge(newer, older, "rt", f"{first} finished before {second} began."),
             make_edge(older, newer, "older", reason),
         )
-        explanation = ViolationExplanation(
-            FindingCode.NON_MONOTONIC_READ, (lag.newest, lag.read), message, edges=edges
+        return self._build_rule_anomaly(
+            NON_MONOTONIC_READ, message, lag.read, [lag.newest], edges=edges
         )
-        return self._build_rule_anomaly(NON_MONOTONIC_READ, explanation, lag.read)
 
     def _explain_key(
         self,
@@ -386,20 +381,23 @@ class _KeyStalenessCheck:
         stale_suffix: str = "",
     ) -> Anomaly:
         """Build the anomaly that shows why `ops` are not linearizable under `model`."""
-        anomaly, find_linearizations = explain_key(
-            self._history, model, self.name, ops, verdict, budget, stale_suffix
-        )
-        return replace(anomaly, proof=replace(anomaly.proof, exhibits=find_linearizations()))
+        violation = KeyViolation(self._history, model, ops, verdict, budget, stale_suffix)
+        return ExplainedKey(self.name, violation).add_details()
 
     def _build_rule_anomaly(
-        self, rule: Rule, explanation: ViolationExplanation, culprit: Operation
+        self,
+        rule: Rule,
+        message: str,
+        culprit: Operation,
+        others: Sequence[Operation],
+        kind: str = "",
+        argument: str = "",
+        edges: Sequence[ProofEdge] = (),
     ) -> Anomaly:
-        """Build the anomaly in which `culprit` violates `rule`, as described by `explanation`."""
+        """Build the anomaly in which `culprit` violates `rule`, with an argument or a cycle."""
         history = self._history
-        culprit_call, *related = (
-            phrases.get_call(history, op.op_id) for op in (culprit, *explanation.ops)
-        )
-        shown_ids = {op.op_id for op in (culprit, *explanation.ops)}
+        culprit_call, *related = (phrases.get_call(history, op.op_id) for op in (culprit, *others))
+        shown_ids = {op.op_id for op in (culprit, *others)}
         versions = [
             (history.op_index(op.op_id), f"version {version}")
             for version, op in self.observations
@@ -407,13 +405,13 @@ class _KeyStalenessCheck:
         ]
         violation = Violation(
             rule,
-            explanation.sentence,
+            message,
             culprit_call,
             related,
-            explanation.edges,
-            kind=explanation.kind,
+            edges,
+            kind=kind,
             position_labels=versions,
-            notes=[explanation.argument, VERSION_NOTE] if explanation.argument else [VERSION_NOTE],
+            notes=[argument, VERSION_NOTE] if argument else [VERSION_NOTE],
         )
         return build_anomaly(history, violation, find_fault_and_epoch_intervals(history))
 

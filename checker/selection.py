@@ -85,6 +85,7 @@ class CheckOptions(Struct, frozen=True):
         show_linearization: Whether to print a linearization of a valid history.
         accept_gaps: The codes of the gaps that do not make the verdict unknown.
         explain: Whether to find a counterexample to linearizability.
+        find_minimal_proof: Whether to find its `minimal_proof` too.
     """
 
     model: str
@@ -101,6 +102,7 @@ class CheckOptions(Struct, frozen=True):
     show_linearization: bool = False
     accept_gaps: tuple[str, ...] = ()
     explain: bool = True
+    find_minimal_proof: bool = False
 
 
 def build_checker(
@@ -145,6 +147,7 @@ def build_linearizability_checker(
         on_progress=on_progress,
         explain=options.explain,
         find_linearization=options.show_linearization,
+        find_minimal_proof=options.find_minimal_proof,
     )
 
 

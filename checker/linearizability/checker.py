@@ -81,6 +81,7 @@ class LinearizabilityChecker(StagedChecker):
         on_progress: Called with the number of decided keys and the total number of keys.
         find_linearization: Whether to add a verified linearization of each key to a valid result,
             as `data["linearization"]`.
+        find_minimal_proof: Whether to add its `minimal_proof` to each anomaly.
     """
 
     name = "linearizable"
@@ -98,6 +99,7 @@ class LinearizabilityChecker(StagedChecker):
         jobs: int = 1,
         on_progress: KeyProgressCallback | None = None,
         find_linearization: bool = False,
+        find_minimal_proof: bool = False,
     ) -> None:
         self.model = as_model(model)
         self.split = split
@@ -109,6 +111,7 @@ class LinearizabilityChecker(StagedChecker):
         self.jobs = jobs
         self.on_progress = on_progress
         self.find_linearization = find_linearization
+        self.find_minimal_proof = find_minimal_proof
 
     def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Check whether a history is linearizable.
@@ -205,7 +208,14 @@ class LinearizabilityChecker(StagedChecker):
         if invalid and self.explain:
             invalid_keys = [(keys[i], ops_by_key[i], verdicts[i]) for i in invalid]
             budget = explanation_budget(budget, encoded.op_count)
-            yield from _explain_keys(history, model, invalid_keys, data, budget)
+            yield from _explain_keys(
+                history,
+                model,
+                invalid_keys,
+                data,
+                budget,
+                with_minimal_proof=self.find_minimal_proof,
+            )
         elif invalid:
             yield _make_unexplained_result(history, verdicts[invalid[0]], data)
         elif len(verdicts) < len(ops_by_key):
@@ -319,8 +329,8 @@ def _make_unexplained_result(
     history: History, verdict: KeyVerdict, data: dict[str, Any]
 ) -> CheckResult:
     """Build an invalid result that names only the operation at which a key's check failed."""
+    from weaklink.checker.linearizability.prove.findings import make_op_finding
     from weaklink.checker.linearizability.prove.messages.generic import NO_ORDER_SUFFIX
-    from weaklink.checker.linearizability.prove.provers import make_op_finding
 
     message = describe_op_at(history, verdict.op_id).full_text + NO_ORDER_SUFFIX
     call = get_call(history, verdict.op_id)
@@ -333,29 +343,33 @@ def _explain_keys(
     invalid_keys: Sequence[tuple[Any, OperationTable, KeyVerdict]],
     data: dict[str, Any],
     budget: CheckBudget,
+    *,
+    with_minimal_proof: bool,
 ) -> CheckStages:
-    """Yield a result with the first few keys' counterexamples, and then add their linearizations.
+    """Yield a result with the first few keys' proofs, and then add their details.
 
     Each of `invalid_keys` is a key with its operations and its verdict.
     """
-    from weaklink.checker.linearizability.prove.provers import explain_key
+    from weaklink.checker.linearizability.prove.key_violation import KeyViolation
+    from weaklink.checker.linearizability.prove.provers import ExplainedKey
 
     explained = [
-        explain_key(history, model, *entry, budget) for entry in invalid_keys[:MAX_EXPLAINED_KEYS]
+        ExplainedKey(key, KeyViolation(history, model, ops, verdict, budget))
+        for key, ops, verdict in invalid_keys[:MAX_EXPLAINED_KEYS]
     ]
-    result = result_for_invalid_keys([anomaly for anomaly, _ in explained], len(invalid_keys), data)
+    result = result_for_invalid_keys([key.anomaly for key in explained], len(invalid_keys), data)
     if limit := budget.exceeded_limit():
         omitted = Detail.MINIMIZATION, Detail.PARTIAL_LINEARIZATIONS
         yield replace(result, omitted=omitted, omitted_because=limit)
         return
-    yield replace(result, omitted=(Detail.PARTIAL_LINEARIZATIONS,))
-    anomalies = (
-        replace(anomaly, proof=replace(anomaly.proof, exhibits=find()))
-        for anomaly, find in explained
-    )
+    details: tuple[Detail, ...] = (Detail.PARTIAL_LINEARIZATIONS,)
+    if with_minimal_proof:
+        details = (Detail.MINIMIZATION, *details)
+    yield replace(result, omitted=details)
+    anomalies = (key.add_details(with_minimal_proof=with_minimal_proof) for key in explained)
     result = replace(result, anomalies=tuple(anomalies))
     if limit := budget.exceeded_limit():
-        result = replace(result, omitted=(Detail.PARTIAL_LINEARIZATIONS,), omitted_because=limit)
+        result = replace(result, omitted=details, omitted_because=limit)
     yield result
 
 

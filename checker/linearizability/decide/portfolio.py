@@ -1,8 +1,8 @@
 """Select and run the algorithms that decide one key.
 
-A specialized monitor is used if one applies. Otherwise the compiled search is used, provided that
-the kernels are compiled (harness/base/kernels.py) and the key's states fit in a table. Failing
-that, two Python searches are interleaved, because each is fast where the other is slow.
+An algorithm of monitors/registry.py is used if one applies. Otherwise the compiled search is used,
+provided that the kernels are compiled (harness/base/kernels.py) and the key's states fit in a
+table. Failing that, two Python searches are interleaved: each is fast where the other is slow.
 """
 
 from __future__ import annotations
@@ -13,12 +13,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from weaklink.checker.linearizability.decide.monitors import (
-    counter_bounds,
-    deleted_register,
-    registry,
-    sets,
-)
+from weaklink.checker.linearizability.decide.monitors import registry
 from weaklink.checker.linearizability.decide.monitors.bad_prefix import UNDECIDED, PrefixSearch
 from weaklink.checker.linearizability.decide.search.common import (
     EventScan,
@@ -41,16 +36,10 @@ from weaklink.checker.linearizability.encode.operations import (
     as_op_table,
 )
 from weaklink.checker.models.base import Model, as_model
-from weaklink.checker.models.collections import SetModel, StackModel
-from weaklink.checker.models.counter import CounterModel
+from weaklink.checker.models.collections import StackModel
 from weaklink.harness.base.kernels import are_kernels_compiled
 
 NATIVE_ALGORITHM = "frontier-native"  # The name of the compiled search in results.
-PROJECTION_ALGORITHM = "set projections"
-COUNTER_BOUNDS_ALGORITHM = "counter bounds"
-CONTRACTION_ALGORITHM = "unique values with deletes"
-
-MIN_OPS_TO_CONTRACT = 200  # A shorter history of a register is as quickly searched as it is.
 
 # The compiled search needs NumPy. Importing that takes longer than the Python searches need for
 # most keys that end within this many events of the history's start, so they get a few turns first.
@@ -97,22 +86,19 @@ def decide_key(
     if model.overrides(Model.specialize):
         model = as_model(model.specialize(ops.op_names()))
     if name := registry.select_monitor(model, ops):
-        end_rank = yield from registry.MONITORS[name].find_first_violation(model, ops)
+        end_rank = yield from registry.MONITORS[name].algorithm.find_first_violation(model, ops)
         if end_rank != UNDECIDED:
             return make_key_verdict(ops, end_rank, name)
     if type(model) in PUT_OPERATIONS:
         return (yield from _search_collection(model, ops, meter, progress))
-    if len(ops) >= MIN_OPS_TO_CONTRACT and deleted_register.is_applicable(model, ops):
+    if name := registry.select_reduction(model, ops):
         search_part = partial(_search_first_violation, meter=meter)
-        end_rank = yield from deleted_register.find_first_violation(ops, search_part)
-        return make_key_verdict(ops, end_rank, CONTRACTION_ALGORITHM)
+        end_rank = yield from registry.REDUCTIONS[name].find_first_violation(ops, search_part)
+        return make_key_verdict(ops, end_rank, name)
     search = _search_generic(model, ops, meter, progress)
-    if type(model) is SetModel:
-        refutation = sets.find_element_violation(ops)
-        search = _alternate_with_refutation(search, refutation, PROJECTION_ALGORITHM, ops)
-    elif type(model) is CounterModel:
-        refutation = counter_bounds.find_violation_rank(ops)
-        search = _alternate_with_refutation(search, refutation, COUNTER_BOUNDS_ALGORITHM, ops)
+    if name := registry.select_refutation(model):
+        refutation = registry.REFUTATIONS[name].find_violation(ops)
+        search = _alternate_with_refutation(search, refutation, name, ops)
     return (yield from search)
 
 

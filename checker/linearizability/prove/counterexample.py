@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from weaklink.checker.linearizability.decide.search.state_table import StateTable
 from weaklink.checker.linearizability.encode.arrays import as_list
@@ -19,8 +18,7 @@ from weaklink.checker.linearizability.encode.operations import (
     select_ops,
 )
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
-from weaklink.checker.proof.codes import FindingCode
-from weaklink.checker.proof.proof import OTHER_VALUE, ProofEdge
+from weaklink.checker.proof.proof import OTHER_VALUE
 from weaklink.harness.history.formatting import WRITE_OPS
 from weaklink.harness.history.values import values_equal
 
@@ -139,81 +137,3 @@ def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[
     kinds = StateTable(model, op_classes).kinds
     observers = {op.op_id for op, c in zip(ops, class_ids, strict=True) if kinds[c] == OBSERVER}
     return lambda op: op.op_id in observers
-
-
-# Explanations, the intermediate form between a violation and an Anomaly.
-
-SEARCH_VIOLATION_KIND = "no linearization"
-
-
-class ViolationExplanation(Struct, frozen=True):
-    """The operations, edges and sentence that explain a violation.
-
-    Attributes:
-        code: The code of the finding.
-        ops: The operations of the counterexample to show.
-        sentence: The description for the user.
-        kind: The kind of violation.
-        verified: Whether the counterexample is non-linearizable in isolation; None if unknown.
-        start_states: The formatted start states. Empty if it starts at the start of the history.
-        omitted_count: The number of operations of the counterexample that are not in `ops`.
-        culprit: The offending operation, if it is not the one that returned last.
-        newer_op: The operation that shows which value the culprit should have seen.
-        optional_ids: The operations that may or may not have taken effect.
-        origin_id: A write whose value was observed, although it failed or had another key.
-        required_ids: The operations whose responses the violation depends on, if already known.
-        core_ops: Operations that contradict each other, whichever others take effect within their
-            intervals. Only a search provides them.
-        possible_states: The states in which the last operation could have found the object.
-        edges: The cycle that proves the violation, if any. See `Proof.edges`.
-        headline: The headline, if the operations alone do not determine it.
-        argument: Why no order is valid, if it is known already. It refers to the plot's letters.
-    """
-
-    code: FindingCode
-    ops: tuple[Operation, ...]
-    sentence: str
-    kind: str = ""
-    verified: bool | None = None
-    start_states: tuple[str, ...] = ()
-    omitted_count: int = 0
-    culprit: Operation | None = None
-    newer_op: Operation | None = None
-    optional_ids: frozenset[int] = frozenset()
-    origin_id: int | None = None
-    required_ids: frozenset[int] = frozenset()
-    core_ops: Sequence[Operation] = ()
-    possible_states: Sequence[Any] = ()
-    edges: tuple[ProofEdge, ...] = ()
-    headline: str = ""
-    argument: str = ""
-
-    def with_only(self, ops: Iterable[Operation]) -> ViolationExplanation:
-        """Return a copy that shows exactly `ops`, which contradict each other from the start."""
-        return replace(
-            self,
-            ops=tuple(ops),
-            verified=True,
-            start_states=(),
-            omitted_count=0,
-            optional_ids=frozenset(),
-            origin_id=None,
-            required_ids=frozenset(),
-        )
-
-
-def build_explanation(
-    code: FindingCode,
-    ops: Iterable[Operation],
-    sentence: str,
-    kind: str,
-) -> ViolationExplanation:
-    """Build an explanation, with `ops` deduplicated and sorted in history order.
-
-    `sentence` is the description for the user. `kind` is the checking algorithm's name for the
-    violation, such as "out of order".
-    """
-    by_id = {op.op_id: op for op in ops}
-    return ViolationExplanation(
-        code, tuple(by_id[op_id] for op_id in sorted(by_id)), sentence, kind
-    )

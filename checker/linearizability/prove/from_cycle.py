@@ -1,33 +1,34 @@
-"""Replace the first proof of a violation by one that a picture can show: an origin or a cycle."""
+"""Prove a violation by a cycle among the operations near it (see cycle.py)."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.prove import verify
-from weaklink.checker.linearizability.prove.cells import select_cell_view
+from weaklink.checker.linearizability.prove.cells import CellView
 from weaklink.checker.linearizability.prove.counterexample import (
     MAX_LISTED_OPS,
-    SEARCH_VIOLATION_KIND,
     Counterexample,
-    ViolationExplanation,
     select_by_id,
 )
 from weaklink.checker.linearizability.prove.cycle import ProofCycle, SourceIndex, find_cycle
-from weaklink.checker.linearizability.prove.messages import generic, origins
+from weaklink.checker.linearizability.prove.explanation import SEARCH_VIOLATION_KIND, Explanation
+from weaklink.checker.linearizability.prove.messages import generic
 from weaklink.checker.linearizability.prove.messages.arrows import ArrowWriter
-from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
+from weaklink.checker.linearizability.prove.messages.notes import CYCLE_NOTE, PROOF_ONLY_NOTE
 from weaklink.checker.linearizability.prove.objects import registers
-from weaklink.checker.linearizability.prove.start_states import HistoryCuts
+from weaklink.checker.linearizability.prove.objects.registry import select_cell_view
+from weaklink.checker.linearizability.prove.possible_states import list_possible_states
 from weaklink.checker.linearizability.prove.story import is_valid_without
 from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.history.formatting import REMOVAL_OPS
 
-NEIGHBOR_COUNT = 5  # Of the operations before the violation, and of those that overlap it.
+# Of the operations before the violation, and of those that overlap it. Each count is one attempt.
+NEIGHBOR_COUNTS = (5, 15)
 
 # These violations are not about order. A cycle nearby would prove a different one.
 _CODES_WITHOUT_CYCLE = (
@@ -41,48 +42,66 @@ _CODES_WITHOUT_CYCLE = (
 )
 
 
-def explain_by_inference(
-    context: HeadlineContext,
-    proof_ops: Sequence[Operation],
-    last_op: Operation,
-    cuts: HistoryCuts | None,
-) -> ViolationExplanation | None:
-    """Explain a violation by where a value came from, or by a cycle, or else return None.
-
-    Args:
-        context: The first explanation, and the offending operation.
-        proof_ops: The operations that it shows, with their recorded outcomes.
-        last_op: The operation whose return revealed the violation.
-        cuts: The history up to then, if a search found the violation.
-    """
-    view = select_cell_view(context.model, context.ops)
-    if view is None or context.explanation.code in _CODES_WITHOUT_CYCLE:
+def prove_by_cycle(claim: Explanation) -> Explanation | None:
+    """Return a cycle that shows the claimed violation, or None."""
+    violation = claim.violation
+    view = select_view_for_orders(claim)
+    if view is None:
         return None
-    suspects = _list_suspects(context, proof_ops, last_op, cuts)
-    index = SourceIndex(view(context.model, context.ops, suspects))
-    origin = origins.explain_origin(context, index)
-    if origin and len(origin.ops) == 1:
-        return origin
-    if origin:  # The value came from a later write, which closes the cycle.
-        index.cells = view(context.model, context.ops, origin.ops)
-    cycle = find_cycle(index, context.culprit)
-    if cycle is None:
-        return origin
-    if context.explanation.code == FindingCode.DIVERGENT_READS:
-        reads = [op for op in context.explanation.ops if op.f in READ_OPS]
+    index = SourceIndex(view(violation.model, violation.ops, ()))
+    for suspects in _propose_suspects(claim):
+        index.cells = view(violation.model, violation.ops, suspects)
+        if cycle := find_cycle(index, claim.culprit):
+            break
+    else:
+        return None
+    if claim.code == FindingCode.DIVERGENT_READS:
+        reads = [op for op in claim.ops if op.f in READ_OPS]
         if not _collect_ids(reads) <= _collect_ids(cycle.ops):
             return None  # The cycle proves another violation, such as a missed append.
+    return _add_arrows(claim, _describe_cycle(claim, cycle), index, cycle)
 
-    if origin and _collect_ids(origin.ops) == _collect_ids(cycle.ops):
-        explanation = origin
-    else:
-        explanation = _describe_cycle(context, cycle)
-    if _hides_plainer_contradiction(context.model, cycle, explanation.culprit or context.culprit):
+
+def close_cycle(origin: Explanation) -> Explanation | None:
+    """Add the cycle of an operation and the later write that it saw, if the rules find it."""
+    violation = origin.violation
+    view = select_view_for_orders(origin)
+    assert view is not None
+    index = SourceIndex(view(violation.model, violation.ops, origin.ops))
+    cycle = find_cycle(index, origin.culprit)
+    if cycle is None:
+        return origin
+    if _collect_ids(origin.ops) == _collect_ids(cycle.ops):
+        return _add_arrows(origin, origin, index, cycle)
+    return _add_arrows(origin, _describe_cycle(replace(origin, headline=""), cycle), index, cycle)
+
+
+def select_view_for_orders(claim: Explanation) -> type[CellView] | None:
+    """Return the view of the object as cells, if the claimed violation is about order."""
+    if claim.code in _CODES_WITHOUT_CYCLE:
         return None
+    return select_cell_view(claim.violation.model, claim.violation.ops)
+
+
+def _add_arrows(
+    claim: Explanation, explanation: Explanation, index: SourceIndex, cycle: ProofCycle
+) -> Explanation | None:
+    """Complete the explanation of a cycle, unless the cycle would mislead."""
+    violation = claim.violation
+    model = violation.model
+    if _hides_plainer_contradiction(model, cycle, explanation.culprit):
+        return None
+    notes = []
+    if not is_valid_without(model, cycle.ops, explanation.culprit):
+        notes.append(PROOF_ONLY_NOTE)
+    is_whole_claim = not claim.is_from_search and claim.shown_ids == explanation.shown_ids
+    if len(cycle.ops) < violation.prefix_length and not is_whole_claim:
+        notes.append(CYCLE_NOTE)
     return replace(
         explanation,
-        edges=ArrowWriter(context.history, index, cycle).build_arrows(),
-        verified=verify.is_nonlinearizable(context.model, cycle.ops),
+        edges=ArrowWriter(violation.history, index, cycle).build_arrows(),
+        notes=tuple(notes),
+        verified=verify.is_nonlinearizable(model, cycle.ops),
     )
 
 
@@ -96,54 +115,52 @@ def _hides_plainer_contradiction(model: Model, cycle: ProofCycle, marked: Operat
     return is_nested or any(op.f in REMOVAL_OPS and not op.is_certain for op in cycle.ops)
 
 
-def _list_suspects(
-    context: HeadlineContext,
-    proof_ops: Sequence[Operation],
-    last_op: Operation,
-    cuts: HistoryCuts | None,
-) -> list[Operation]:
-    """Return the operations among which to look for a cycle, the offending one first."""
-    half = MAX_LISTED_OPS // 2  # Of a long chain of compare-and-sets, the ends matter.
-    suspects = [context.culprit, last_op, *proof_ops[-half:], *proof_ops[:half]]
-    if cuts is not None:  # The smallest proof is not always the one with a cycle.
-        overlap_count = cuts.count_unreturned(last_op.call)
-        earlier = cuts.by_return[overlap_count:]
-        overlapping = sorted(cuts.by_return[:overlap_count], key=lambda op: op.call)
-        last_update = next((op for op in earlier if not cuts.is_observer(op)), last_op)
-        neighbors = [
-            last_update,
-            *context.explanation.core_ops[-half:],
-            *earlier[:NEIGHBOR_COUNT],
-            *overlapping[-NEIGHBOR_COUNT:],
-        ]
-        suspects += select_by_id(context.ops, {op.op_id for op in neighbors})
-    return list({op.op_id: op for op in suspects}.values())
+def _propose_suspects(claim: Explanation) -> Iterator[list[Operation]]:
+    """Yield ever more operations among which to look for a cycle, the offending one first."""
+    violation = claim.violation
+    last_op = violation.last_op
+    if not claim.is_from_search:
+        claimed = select_by_id(violation.ops, claim.shown_ids)
+        half = MAX_LISTED_OPS // 2  # Of a long chain of compare-and-sets, the ends matter.
+        yield _drop_repeats([claim.culprit, last_op, *claimed[-half:], *claimed[:half]])
+        return
+    cuts = violation.cuts
+    overlap_count = cuts.count_unreturned(last_op.call)
+    earlier = cuts.by_return[overlap_count:]
+    overlapping = sorted(cuts.by_return[:overlap_count], key=lambda op: op.call)
+    last_update = next((op for op in earlier if not cuts.is_observer(op)), last_op)
+    for count in NEIGHBOR_COUNTS:
+        neighbors = [last_update, *earlier[:count], *overlapping[-count:]]
+        yield _drop_repeats([last_op, *select_by_id(violation.ops, _collect_ids(neighbors))])
+        if max(len(earlier), len(overlapping)) <= count:
+            return
 
 
-def _describe_cycle(context: HeadlineContext, cycle: ProofCycle) -> ViolationExplanation:
+def _drop_repeats(ops: Sequence[Operation]) -> list[Operation]:
+    return list({op.op_id: op for op in ops}.values())
+
+
+def _describe_cycle(claim: Explanation, cycle: ProofCycle) -> Explanation:
     """Return an explanation that shows and names only the operations of a cycle."""
-    history = context.history
-    explanation = context.explanation.with_only(cycle.ops)
-    culprit = context.culprit
-    kept_ids = _collect_ids(cycle.ops)
-    if culprit.op_id not in kept_ids:
+    violation = claim.violation
+    cycle_ids = _collect_ids(cycle.ops)
+    explanation = claim.with_only(cycle.ops)
+    states = []
+    if claim.culprit.op_id not in cycle_ids:
         culprit = max((op for op in cycle.ops if op.is_certain), key=lambda op: op.ret)
-        explanation = replace(
-            explanation, culprit=culprit, kind=SEARCH_VIOLATION_KIND, possible_states=()
+        explanation = replace(explanation, culprit=culprit, kind=SEARCH_VIOLATION_KIND)
+    elif claim.is_from_search:
+        states = list_possible_states(violation, cycle.ops)
+    if explanation.is_from_search or not _collect_ids(claim.named_ops or claim.ops) <= cycle_ids:
+        example = Counterexample(list(cycle.ops), [violation.model.initial()])
+        general = generic.explain_counterexample(
+            violation, example, explanation.culprit, None, states
         )
-    dropped = (op for op in context.explanation.ops if op.op_id not in kept_ids)
-    if explanation.kind == SEARCH_VIOLATION_KIND or any(
-        str(describe_op(history, op)) in explanation.sentence for op in dropped
-    ):
-        example = Counterexample(list(cycle.ops), [context.model.initial()])
-        rewritten = generic.explain_counterexample(
-            history, context.model, example, culprit, None, explanation.possible_states
-        )
-        explanation = replace(explanation, sentence=rewritten.sentence, headline="")
-    blamed = registers.blame_older_read(replace(context, explanation=explanation), culprit)
+        explanation = replace(explanation, sentence=general.sentence, headline="")
+    blamed = registers.blame_older_read(explanation)
     if len(blamed.ops) == len(cycle.ops):
         explanation = blamed
-    return registers.describe_opposite_orders(history, explanation, cycle)
+    return registers.describe_opposite_orders(explanation, cycle)
 
 
 def _collect_ids(ops: Sequence[Operation]) -> set[int]:

@@ -10,14 +10,14 @@ or a correct read that looks stale. A *story* is a set of operations with three 
 
 A story is needed only if no cycle proves the violation (see cycle.py). `StoryFinder` starts from a
 *core* that has the last two properties: the latest update and the marked operation if they suffice,
-or else the operations of the proof. The writes behind them come from a linearization of the history
+or else a minimized counterexample. The writes behind them come from a linearization of the history
 before the violation. There is no story unless `is_story` confirms it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
 
@@ -96,9 +96,9 @@ class StoryFinder:
         self._windows = WindowedFinder(cuts, last_op, budget)
         self._start_rank = last_op.call  # The earliest call of the core.
 
-    def find(self, proof_ops: Sequence[Operation]) -> RegisterStory | None:
-        """Return a story, given the required operations of a proof, or None if none is found."""
-        core = next(filter(self._is_conflict, self._propose_cores(proof_ops)), None)
+    def find(self, find_core: Callable[[], Sequence[Operation]]) -> RegisterStory | None:
+        """Return a story, or None. `find_core` is called only if no single operation conflicts."""
+        core = next(filter(self._is_conflict, self._propose_cores(find_core)), None)
         if core is None:
             return None
         self._start_rank = min(op.call for op in (*core, self._last_op))
@@ -119,17 +119,19 @@ class StoryFinder:
             self._find_candidates(newer_op),
         )
 
-    def _propose_cores(self, proof_ops: Sequence[Operation]) -> Iterator[list[Operation]]:
+    def _propose_cores(
+        self, find_core: Callable[[], Sequence[Operation]]
+    ) -> Iterator[list[Operation]]:
         """Yield operations that may conflict with the marked one, the plainest first."""
         cuts = self._cuts
         first = cuts.count_unreturned(self._last_op.call)
         predecessors = cuts.by_return[first : first + LOOK_BACK_OPS]
-        others = [op for op in proof_ops if op.op_id != self._last_op.op_id]
         updates = [op for op in predecessors if not cuts.is_observer(op)]
         reads = [op for op in predecessors if op.f == "read"]
         for ops in (updates, reads):
             if newer_op := self._find_newer_op(ops):
                 yield [newer_op]
+        others = [op for op in find_core() if op.op_id != self._last_op.op_id]
         if len(others) < MAX_LISTED_OPS:
             yield others
 

@@ -241,6 +241,7 @@ def check_files(
     An unreadable file is reported and does not stop the other checks. If `plot_dir` is given, the
     anomalies of each history are plotted in a subdirectory of it.
     """
+    options = replace(options, find_minimal_proof=as_json)  # Only the JSON shows it.
     if plot_dir is not None and plot_dir.exists() and not plot_dir.is_dir():
         raise UserError(f"--plot-dir: {plot_dir} is not a directory")
     tasks = [

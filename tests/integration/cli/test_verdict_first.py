@@ -31,7 +31,7 @@ Output = pytest.CaptureFixture[str]
 WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
 CHECK_STALE_READ = ["check", "stale.jsonl", "--model", "cas-register"]
 SPLIT_BRAIN = ["toy-split-brain", "--set", "stop_on=invalid", "--set", "nemesis.0.at=1s"]
-EXPLAIN_KEY = "weaklink.checker.linearizability.prove.provers.explain_key"
+EXPLAIN_KEY = "weaklink.checker.linearizability.prove.provers.ExplainedKey"
 
 
 @pytest.fixture(autouse=True)
@@ -261,7 +261,7 @@ def test_interrupted_plot_keeps_the_verdict(
 def test_verdict_reaches_a_pipe_before_the_explanation_starts() -> None:
     script = (
         "import sys, weaklink.checker.linearizability.prove.provers as explain\n"
-        "explain.ResponseMinimizer = lambda *_: sys.stdin.read()\n"
+        "explain.state_claim = lambda *_: sys.stdin.read()\n"
         "from weaklink.harness.cli.main import main\n"
         f"main({CHECK_STALE_READ})"
     )

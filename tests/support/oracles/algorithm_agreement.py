@@ -209,8 +209,8 @@ def _finish_search(search: Any) -> AlgorithmVerdict:
 def _run_monitors(model: Any, ops: Sequence[Operation]) -> dict[str, AlgorithmVerdict]:
     verdicts = {}
     for name, monitor in MONITORS.items():
-        if monitor.is_applicable(model, ops):
-            end = run_to_completion(monitor.find_first_violation(model, ops))
+        if monitor.algorithm.is_applicable(model, ops):
+            end = run_to_completion(monitor.algorithm.find_first_violation(model, ops))
             if end != UNDECIDED:
                 verdicts[name] = AlgorithmVerdict(end is None, -1 if end is None else end)
     return verdicts

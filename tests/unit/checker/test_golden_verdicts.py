@@ -1,7 +1,7 @@
 """The verdicts, signatures and counterexample sizes of 10,000 histories do not change.
 
 `frozen.txt` has a paragraph for each kind of history. Its first line has one symbol per history:
-`.` is valid, `?` is unknown, and a digit or letter is the size of the counterexample (`a` is 10,
+`.` is valid, `?` is unknown, and a digit or letter is the size of the minimal proof (`a` is 10,
 `+` is 36 or more). Each further line has the codes and identifying fields of a result's findings,
 which make up its signatures, and then the numbers of the histories with that result.
 
@@ -47,7 +47,7 @@ VERDICT_TABLE = ROOT.parent / "shared" / "histories" / "VERDICTS.tsv"
 
 def check_unlimited(model: Any, history: History) -> CheckResult:
     """Check without a time limit, which would make explanations depend on the machine."""
-    return LinearizabilityChecker(model).check(history, UnlimitedBudget())
+    return LinearizabilityChecker(model, find_minimal_proof=True).check(history, UnlimitedBudget())
 
 
 def check_small_history(name: str, rng: Random) -> CheckResult:

@@ -7,29 +7,17 @@ from itertools import islice
 from typing import Any
 
 from weaklink.checker.linearizability.encode.operations import Operation, select_ops
-from weaklink.checker.linearizability.prove.counterexample import (
-    MAX_LISTED_OPS,
-    SEARCH_VIOLATION_KIND,
-    Counterexample,
-    ViolationExplanation,
-)
+from weaklink.checker.linearizability.prove.counterexample import MAX_LISTED_OPS, Counterexample
+from weaklink.checker.linearizability.prove.explanation import Explanation
+from weaklink.checker.linearizability.prove.key_violation import KeyViolation
 from weaklink.checker.linearizability.prove.messages import phrases
-from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
-from weaklink.checker.linearizability.prove.objects import (
-    counters_and_lists,
-    locks_and_ids,
-    queues,
-    registers,
-    sets,
-    versions,
-)
+from weaklink.checker.linearizability.prove.messages.phrases import describe_op
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, step_ignoring_result
 from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history import formatting
-from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key, values_equal
 
 NO_ORDER_SUFFIX = ", which no order of the operations allows"
@@ -37,54 +25,36 @@ MAX_LISTED_STATES = 6  # Per message.
 MAX_SOURCE_CANDIDATES = 500  # Operations tested as the source of the last one's result.
 
 
-def format_headline(context: HeadlineContext) -> str:
-    """Return a one-line summary of a linearizability violation.
-
-    Registers, counters, sets, queues and some other models have their own wording. Any other
-    violation gets a generic summary.
-    """
-    if context.explanation.headline:
-        return context.explanation.headline
-    specific = None
-    if registers.is_register(context):
-        specific = registers.format_headline(context)
-    elif bounds := counters_and_lists.counter_bounds(context):
-        specific = counters_and_lists.format_headline(context, *bounds)
-    elif context.model_name in ("set", "append-list", "kv", "kv-append"):
-        specific = sets.format_headline(context)
-    elif context.model_name in queues.COLLECTION_NOUNS:
-        specific = queues.format_headline(context)
-    elif context.model_name in locks_and_ids.MODEL_NAMES:
-        specific = locks_and_ids.format_headline(context)
-    elif context.model_name == "versioned-register":
-        specific = versions.format_headline(context)
-    f = context.history.ops[context.culprit.op_id].f
-    outcome = str(describe_op(context.history, context.culprit).outcome).rstrip(",")
-    subject = phrases.with_article(phrases.OP_NOUNS.get(f, f)) + (
-        f" through {context.serving_node()}" if context.serving_node() else ""
-    )
-    return specific or f"{subject} {outcome}, though no order of the operations allows it"
+def format_headline(explanation: Explanation) -> str:
+    """Summarize a violation in one line, without any knowledge of the model."""
+    history = explanation.violation.history
+    f = history.ops[explanation.culprit.op_id].f
+    outcome = str(describe_op(history, explanation.culprit).outcome).rstrip(",")
+    subject = phrases.with_article(phrases.OP_NOUNS.get(f, f))
+    if node := explanation.serving_node():
+        subject += f" through {node}"
+    return f"{subject} {outcome}, though no order of the operations allows it"
 
 
 def explain_counterexample(
-    history: History,
-    model: Model,
+    violation: KeyViolation,
     example: Counterexample,
     last_op: Operation,
     related_op: Operation | None,
     states: Sequence[Any],
-) -> ViolationExplanation:
+) -> Explanation:
     """Build the message for a counterexample that ends with `last_op`.
 
     Args:
-        history: The full history, used to describe operations.
-        model: The model that the operations violate.
+        violation: The violation.
         example: The counterexample.
-        last_op: The operation whose return revealed the violation.
+        last_op: The operation to blame.
         related_op: An operation with the same result, or the transaction that `last_op` read from,
             if any.
         states: The states in which `last_op` could have found the object; empty if unknown.
     """
+    history = violation.history
+    model = violation.model
     required = example.required_ops
     predecessor = max(
         (op for op in required if op.ret < last_op.call), key=lambda op: op.ret, default=None
@@ -119,11 +89,12 @@ def explain_counterexample(
     shown = (
         example.ops if len(example.ops) <= MAX_LISTED_OPS else _select_shown_ops(example, last_op)
     )
-    return ViolationExplanation(
+    return Explanation(
+        violation,
         code,
         tuple(shown),
+        last_op,
         sentence,
-        SEARCH_VIOLATION_KIND,
         start_states=tuple(map(model.format_state, example.start_states))
         if example.starts_mid_history
         else (),
@@ -134,12 +105,27 @@ def explain_counterexample(
 
 def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
     """Return the closing clause of a message about the illegal result of `last_op`."""
-    if states_text := format_contradicted_states(model, states, last_op):
+    if states_text := _format_contradicted_states(model, states, last_op):
         return f", when the {model.state_noun} could only have been {states_text}"
     return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
 
 
-def format_contradicted_states(model: Model, states: Sequence[Any], op: Operation) -> str:
+def argue_from_states(explanation: Explanation, states: Sequence[Any]) -> tuple[str, ...]:
+    """Return the argument that none of the `states` of a search suits the last operation."""
+    violation = explanation.violation
+    model = violation.model
+    last_op = violation.last_op
+    states_text = _format_contradicted_states(model, states, last_op)
+    if not states_text or not violation.model_name or explanation.culprit.op_id != last_op.op_id:
+        return ()
+    name = explanation.name(last_op)
+    return (
+        f"In any valid order of the other operations, drawn or not, the {model.state_noun} could "
+        f"only have been {states_text} while {name} ran. That rules out the outcome of {name}.",
+    )
+
+
+def _format_contradicted_states(model: Model, states: Sequence[Any], op: Operation) -> str:
     """List `states`, as in "1 or 2", if they are few and `op` is illegal in all. Else return ""."""
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, op):
         return ""

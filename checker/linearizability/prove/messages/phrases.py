@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 
 from weaklink.checker.base.violation import format_process
 from weaklink.checker.linearizability.encode.operations import Operation
-from weaklink.checker.linearizability.prove.counterexample import ViolationExplanation
-from weaklink.checker.models.base import READ_OPS, Model
+from weaklink.checker.models.base import READ_OPS
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
@@ -19,28 +18,6 @@ from weaklink.harness.history.values import freeze, values_equal
 
 OP_NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
 _PUT_OPS = ("write", "put", "add", "append", "enqueue", "push", "insert")
-
-
-class HeadlineContext(Struct, frozen=True):
-    """The inputs of a headline: a key's operations, the explanation and the offending operation."""
-
-    history: History
-    model: Model
-    ops: Sequence[Operation]
-    explanation: ViolationExplanation
-    culprit: Operation
-    # Says how long the newer value had existed, for checks that allow some staleness.
-    stale_suffix: str = ""
-
-    @property
-    def model_name(self) -> str:
-        """The name of a bundled model, or "" for a custom one, whose semantics are unknown."""
-        is_builtin = type(self.model).__module__.startswith("weaklink.checker.models.")
-        return self.model.name if is_builtin else ""
-
-    def serving_node(self, op: Operation | None = None) -> str:
-        """Return the node that served `op` (default: the offending one), or "" if unknown."""
-        return get_call(self.history, (op or self.culprit).op_id).served_by
 
 
 def describe_op(history: History, op: Operation) -> formatting.CallDescription:

@@ -1,53 +1,155 @@
-"""Messages for registers: stale reads, lost writes, lost updates and unwritten values."""
+"""Registers and strings: stale reads, lost writes, lost updates and unwritten values."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.decide.monitors import register
-from weaklink.checker.linearizability.decide.monitors.register import RegisterConflict
 from weaklink.checker.linearizability.encode.operations import Operation, select_ops
-from weaklink.checker.linearizability.encode.register_values import UniqueValueRegister
-from weaklink.checker.linearizability.prove.counterexample import (
-    ViolationExplanation,
-    find_writes_of,
-    select_by_id,
+from weaklink.checker.linearizability.prove.cells import (
+    ANY_CELL,
+    CellObservation,
+    CellView,
+    CellWrite,
 )
+from weaklink.checker.linearizability.prove.counterexample import find_writes_of, select_by_id
 from weaklink.checker.linearizability.prove.cycle import OrderRule, ProofCycle
+from weaklink.checker.linearizability.prove.explanation import Explanation
+from weaklink.checker.linearizability.prove.key_violation import KeyViolation
 from weaklink.checker.linearizability.prove.messages import phrases
-from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext, describe_op
+from weaklink.checker.linearizability.prove.messages.phrases import describe_op
+from weaklink.checker.linearizability.prove.objects.kind import ObjectKind
+from weaklink.checker.linearizability.prove.start_states import is_plain_register
 from weaklink.checker.linearizability.prove.story import is_story
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
-from weaklink.checker.models.kv import STRING_MODEL_NAMES
+from weaklink.checker.models.kv import STRING_MODEL_NAMES, KeyAccess, MultiKeyModel
 from weaklink.checker.proof.codes import FindingCode
-from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
-from weaklink.harness.history.values import values_equal
+from weaklink.harness.history.values import value_key, values_equal
 
 REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
 MODEL_NAMES = ("register", "cas-register", "kv", *STRING_MODEL_NAMES)
 
 
-def is_register(context: HeadlineContext) -> bool:
+class RegisterCells(CellView):
+    """A register is one cell, and several keys with transactions are one cell each."""
+
+    storing_verb = "written"
+
+    @classmethod
+    def is_applicable(cls, model: Model, ops: Sequence[Operation]) -> bool:
+        """Return whether the operations only read, replace and compare values."""
+        return model.multi_key or is_plain_register(model, ops)
+
+    def get_initial_value(self, cell: Hashable) -> Hashable:
+        """Return the register's initial value."""
+        if isinstance(self.model, MultiKeyModel):
+            return value_key(self.model.get_initial_state(cell)[0])
+        return value_key(self.model.initial()[0])
+
+    def list_writes(self, op: Operation) -> Iterable[CellWrite]:
+        """Return the last value that an operation stores in each key."""
+        writes = {}
+        for key, f, value, _ in self._list_accesses(op):
+            if f == "write":
+                writes[key] = CellWrite(key, value_key(value))
+            elif f == "cas" and not values_equal(*value):
+                writes[key] = CellWrite(key, value_key(value[1]))
+            elif f == "delete":
+                writes[key] = CellWrite(key, None)
+        return writes.values()
+
+    def list_observations(self, op: Operation) -> Iterator[CellObservation]:
+        """Yield what an operation read or compared, before it wrote that key itself."""
+        written = set()
+        for key, f, value, result in self._list_accesses(op):
+            if key in written:
+                continue
+            if f == "cas":
+                yield self._observe(op, key, value[0], "found")
+            elif f in ("read", "refused") and result is not UNKNOWN:
+                yield self._observe(op, key, result, "read" if f == "read" else "found")
+            elif f == "refused":
+                expected = format_value(value[0])
+                text = f"was rejected, so it did not find {expected}{_format_key(key)}"
+                noun = f"write of another value than {expected}"
+                yield CellObservation(op, key, value_key(value[0]), text, noun, is_negated=True)
+            if f not in ("read", "refused"):
+                written.add(key)
+
+    def describe_write(self, op: Operation, write: CellWrite) -> str:
+        """Say which value an operation wrote."""
+        if op.f == "delete" or (op.f == "write" and op.value is None):
+            return "deleted the value"
+        return f"wrote {_format_stored(write.value)}{_format_key(write.cell)}"
+
+    def _observe(self, op: Operation, key: Hashable, value: Any, verb: str) -> CellObservation:
+        text = f"{verb} {'no value' if value is None else format_value(value)}{_format_key(key)}"
+        noun = "removal of the value" if value is None else f"write of {format_value(value)}"
+        return CellObservation(op, key, value_key(value), text, noun)
+
+    def _list_accesses(self, op: Operation) -> Sequence[KeyAccess | tuple[None, str, Any, Any]]:
+        if isinstance(self.model, MultiKeyModel):
+            return self.model.key_accesses(op.f, op.value, op.result)
+        return [(None, op.f, op.value, op.result)]
+
+
+def _format_stored(value: Any) -> str:
+    return "null" if value is None else format_value(value)
+
+
+def _format_key(key: Hashable) -> str:
+    return "" if key is None else f" in key {format_value(key)}"
+
+
+class StringCells(CellView):
+    """Each piece that is appended or put is a cell, which says whether the string still has it.
+
+    Only absence is observed, because other pieces can combine to the same text.
+    """
+
+    def list_writes(self, op: Operation) -> Iterator[CellWrite]:
+        """Yield the piece that an operation adds. Replacing the string may remove any other."""
+        if op.f in ("append", "put", "cas"):
+            yield CellWrite(op.written_value, True)
+        if op.f in ("put", "cas", "delete"):
+            yield CellWrite(ANY_CELL, False, is_sure=False)
+
+    def list_observations(self, op: Operation) -> Iterator[CellObservation]:
+        """Yield the pieces that are missing from the string that an operation found."""
+        found = self.model.required_state(op.f, op.value, op.result)
+        if not isinstance(found, str):
+            return
+        updates = (other for other in self.suspects if other.f in ("append", "put", "cas"))
+        for piece in dict.fromkeys(update.written_value for update in updates):
+            if piece not in found:
+                text = f"found a string without {format_value(piece)}"
+                yield CellObservation(op, piece, False, text, "replacement of the string")
+
+    def describe_write(self, op: Operation, write: CellWrite) -> str:
+        """Say which piece an operation appended or wrote."""
+        return f"{'appended' if op.f == 'append' else 'wrote'} {format_value(write.cell)}"
+
+
+def is_register(violation: KeyViolation) -> bool:
     """Return whether the key was used only as a register: read, write and compare-and-set."""
-    return context.model_name in MODEL_NAMES and not select_ops(
-        context.ops, lambda f, _: f not in REGISTER_OPS
+    return violation.model_name in MODEL_NAMES and not select_ops(
+        violation.ops, lambda f, _: f not in REGISTER_OPS
     )
 
 
-def format_headline(context: HeadlineContext) -> str | None:
+def format_headline(explanation: Explanation) -> str | None:
     """Summarize a register violation in one line, ending in a term such as "(stale read)".
 
     Returns None if no specific description fits.
     """
-    model = context.model
-    ops = context.ops
-    explanation = context.explanation
-    culprit = context.culprit
+    if not is_register(explanation.violation):
+        return None
+    culprit = explanation.culprit
     if culprit.f == "refused" and (
         culprit.result is UNKNOWN or values_equal(culprit.result, culprit.value[0])
     ):
@@ -57,9 +159,17 @@ def format_headline(context: HeadlineContext) -> str | None:
     is_circular = bool(explanation.edges) and all(edge.kind == "wr" for edge in explanation.edges)
     if is_circular and all(op.f == "cas" for op in explanation.ops):
         return "compare-and-sets each needed another to come first (circular dependency)"
+    return _describe_wrong_value(explanation)
+
+
+def _describe_wrong_value(explanation: Explanation) -> str | None:
+    """Say why the value that the culprit found was wrong, or return None if no wording fits."""
+    model = explanation.violation.model
+    ops = explanation.violation.ops
+    culprit = explanation.culprit
     observed = _observed_value(culprit)
     value_text = formatting.format_value(observed)
-    subject = f"{context.serving_node() or 'a read'} returned {value_text}"
+    subject = f"{explanation.serving_node() or 'a read'} returned {value_text}"
     if culprit.f not in READ_OPS:
         subject = f"a compare-and-set {'matched' if culprit.f == 'cas' else 'found'} {value_text}"
 
@@ -89,16 +199,20 @@ def format_headline(context: HeadlineContext) -> str | None:
     newer = explanation.newer_op or max(others, key=_write_rank, default=write)
     if newer is None:
         return None
-    if write and (read_count := _count_reads_missing_write(context, write, observed)):
+    if write and (read_count := _count_reads_missing_write(explanation, write, observed)):
         lost_text = formatting.format_value(write.written_value)
-        if _is_delete(context.history, write):
+        if _is_delete(explanation.violation.history, write):
             lost_text = "a delete"
         return (
             f"{lost_text} was acknowledged, "
             f"but all {read_count} later reads returned {value_text} (lost write)"
         )
-    text = f"{subject} after {_describe_newer_state(context.history, newer)}"
-    return f"{text}{context.stale_suffix} (stale read)" if culprit.f in READ_OPS else text
+    text = f"{subject} after {_describe_newer_state(explanation.violation.history, newer)}"
+    return (
+        f"{text}{explanation.violation.stale_suffix} (stale read)"
+        if culprit.f in READ_OPS
+        else text
+    )
 
 
 def _describe_newer_state(history: History, op: Operation) -> str:
@@ -113,7 +227,7 @@ def _is_delete(history: History, op: Operation) -> bool:
     return history.ops[op.op_id].f == "delete"
 
 
-def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_value: Any) -> int:
+def _count_reads_missing_write(explanation: Explanation, write: Operation, old_value: Any) -> int:
     """Return how many reads show that an acknowledged write was lost, or 0 if none do.
 
     The write counts as lost if all of the following hold:
@@ -122,38 +236,37 @@ def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_v
     - All those reads returned `old_value`.
     - At least one was served by the node that acknowledged the write.
     """
-    reads = [op for op in context.ops if op.call > write.ret and op.f in READ_OPS and op.is_certain]
+    reads = [
+        op
+        for op in explanation.violation.ops
+        if op.call > write.ret and op.f in READ_OPS and op.is_certain
+    ]
     is_lost = (
         len(reads) > 1
         and all(values_equal(read.result, old_value) for read in reads)
-        and context.serving_node(write) in map(context.serving_node, reads)
+        and explanation.serving_node(write) in map(explanation.serving_node, reads)
     )
     return len(reads) if is_lost else 0
 
 
-def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationExplanation:
+def blame_older_read(explanation: Explanation) -> Explanation:
     """Rewrite a violation's explanation to blame an earlier stale read, if any.
 
     Suppose that two writes have completed, and two later reads return different values. Each read
-    is legal alone, so the checker notices the violation only at the second read, `last_op`. But if
-    `last_op` saw the newer write, the first read is the stale one.
+    is legal alone, so the checker notices the violation only at the second read, and blames that.
+    But if it saw the newer write, the first read is the stale one.
 
     A read is blamed only if the other operations that are shown are linearizable without it. In any
-    other case, `context.explanation` is returned unchanged.
+    other case, the explanation is returned unchanged.
     """
-    model = context.model
-    ops = context.ops
-    explanation = context.explanation
-    if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
-        return explanation
+    model = explanation.violation.model
+    ops = explanation.violation.ops
+    last_op = explanation.culprit
     reads = [op for op in explanation.ops if op.f in READ_OPS and op.is_certain and op != last_op]
-    if not reads:
+    if not reads or not may_have_seen_newest(explanation.violation, last_op):
         return explanation
     new_value = _observed_value(last_op)
-    writers = _find_writers(ops, new_value, last_op)
-    if not writers or _find_overwriter(model, ops, new_value, last_op):
-        return explanation
-    newest = max(writers, key=_write_rank)
+    newest = max(_find_writers(ops, new_value, last_op), key=_write_rank)
     for read in reads:
         if values_equal(read.result, new_value):
             continue
@@ -164,25 +277,35 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
             if op.ret < read.call and values_equal(_value_after(op), new_value)
         ]
         if evidence and older_writes and max(map(_write_rank, older_writes)) < _write_rank(newest):
-            blamed = _explain_stale_read(context.history, explanation, read, evidence[0], last_op)
+            blamed = _explain_stale_read(explanation, read, evidence[0], last_op)
             shown_ids = blamed.required_ids.union(op.op_id for op in blamed.ops)
             if is_story(model, select_by_id(ops, shown_ids), read):
                 return blamed
     return explanation
 
 
+def may_have_seen_newest(violation: KeyViolation, op: Operation) -> bool:
+    """Return whether a register's `op` found a written value that need not have been replaced."""
+    if not is_register(violation) or not op.is_certain or op.f not in (*READ_OPS, "cas"):
+        return False
+    value = _observed_value(op)
+    if not _find_writers(violation.ops, value, op):
+        return False
+    return _find_overwriter(violation.model, violation.ops, value, op) is None
+
+
 def _explain_stale_read(
-    history: History,
-    explanation: ViolationExplanation,
+    explanation: Explanation,
     read: Operation,
     newer_op: Operation,
     last_op: Operation,
-) -> ViolationExplanation:
+) -> Explanation:
     """Return a copy of `explanation` that describes `read` as a stale read.
 
     `newer_op` wrote or saw a newer value, and returned before `read` was called. `last_op` shows
     that the register still held the newer value afterwards.
     """
+    history = explanation.violation.history
     still_text = (
         f"{formatting.format_value(_observed_value(last_op))} was still there "
         f"when {describe_op(history, last_op).full_text}"
@@ -199,9 +322,7 @@ def _explain_stale_read(
     )
 
 
-def describe_opposite_orders(
-    history: History, explanation: ViolationExplanation, cycle: ProofCycle
-) -> ViolationExplanation:
+def describe_opposite_orders(explanation: Explanation, cycle: ProofCycle) -> Explanation:
     """Reword an explanation if its cycle shows that readers saw two writes in opposite orders."""
     pairs = [
         (step.earlier, step.observation.op)
@@ -211,6 +332,7 @@ def describe_opposite_orders(
     reads = {op.op_id for pair in pairs for op in pair if op.f == "read"}
     if len(pairs) != 2 or len(reads) != 4 or len(cycle.ops) != 6:
         return explanation
+    history = explanation.violation.history
     clauses = []
     for first, second in pairs:
         first_actor = describe_op(history, first).actor
@@ -271,186 +393,21 @@ def _find_overwriter(
     )
 
 
-# Registers with unique values.
-
-
-def explain_violation(
-    history: History, conflict: RegisterConflict, last_op: Operation
-) -> ViolationExplanation:
-    """Explain a register conflict that became evident when `last_op` returned."""
-    explainer = _RegisterConflictExplainer(history, conflict, last_op)
-    handlers = {
-        register.PHANTOM: explainer.explain_phantom,
-        register.ORDER_BETWEEN_BLOCKS: explainer.explain_block_cycle,
-        register.ORDER_WITHIN_BLOCK: explainer.explain_chain_inversion,
-        register.SPURIOUS_CAS_FAILURE: explainer.explain_spurious_failure,
-    }
-    return handlers.get(conflict.kind, explainer.explain_cas_conflict)()
-
-
-class _RegisterConflictExplainer:
-    """Builds the explanation of a RegisterConflict.
-
-    Methods identify operations by their index in `conflict.values`; a negative index stands for the
-    initial value.
-    """
-
-    def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
-        self._history = history
-        self._conflict = conflict
-        self._last_op = last_op
-        self._register: UniqueValueRegister = conflict.values
-        self._involved = [*conflict.witnesses, *conflict.ops]
-
-    def _describe(self, i: int) -> formatting.CallDescription:
-        return describe_op(self._history, self._register.ops[i])
-
-    def _build_explanation(self, code: FindingCode, sentence: str) -> ViolationExplanation:
-        ops = self._register.ops
-        by_id = {op.op_id: op for op in (*(ops[i] for i in self._involved), self._last_op)}
-        return ViolationExplanation(code, tuple(by_id.values()), sentence, self._conflict.kind)
-
-    def explain_phantom(self) -> ViolationExplanation:
-        """Explain a read of a value that had not been written."""
-        first = self._conflict.ops[0]
-        reader = self._conflict.ops[-1]
-        op = self._register.ops[reader]
-        wanted = op.value[0] if op.f == "cas" else op.result
-        text = self._describe(first).full_text
-        if first != reader:
-            text += f", which depends on {self._describe(reader).request_text}"
-        if op.f == "cas":
-            text += f", though {formatting.format_value(wanted)} had not been written"
-
-        writer = self._find_writer(self._register.old[reader])
-        if writer is None:
-            failed_id, reason = phrases.find_failed_write(
-                self._history, self._last_op.op_id, wanted
-            )
-            text += f", {reason}" if reason else self._unwritten_suffix(wanted, op.f == "cas")
-            code = (
-                FindingCode.UNWRITTEN_VALUE
-                if failed_id is None
-                else FindingCode.FAILED_WRITE_VISIBLE
-            )
-            return replace(self._build_explanation(code, text), origin_id=failed_id)
-
-        call_time = self._history.ops[self._register.ops[writer].op_id].time
-        return_time = self._history.ops[self._history.partner[self._last_op.op_id]].time
-        gap_text = format_duration(call_time - return_time) + " " if self._history.is_timed else ""
-        sentence = f"{text}, {gap_text}before {self._describe(writer).request_text} was called"
-        self._involved.insert(0, writer)
-        return self._build_explanation(FindingCode.FUTURE_VALUE, sentence)
-
-    def _find_writer(self, value_id: int) -> int | None:
-        return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
-
-    def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
-        """Return the end of a sentence about `wanted`, a value seen but never written.
-
-        The text normally says that no operation wrote the value. Pass `already_stated=True` if the
-        sentence says so already. The text then usually just points out a similar value, or is
-        empty.
-        """
-        op_id = self._last_op.op_id
-        call = phrases.get_call(self._history, self._last_op.op_id)
-        if call.is_failed and phrases.writes_value(call.invoke, wanted):
-            return ", which no other operation tried to write"
-        if already_stated:
-            return phrases.similar_value_hint(self._history, op_id, wanted)
-        return f", {phrases.format_unknown_origin(self._history, op_id, wanted, 'written')}"
-
-    def explain_cas_conflict(self) -> ViolationExplanation:
-        """Explain a violation that consists of contradictory compare-and-set operations.
-
-        There are three cases:
-
-        - A compare-and-set failed, although it reported finding the value that it expected.
-        - Two succeeded with the same expected value, which was written only once.
-        - Several form a cycle, in which each expects a value that only another one writes.
-        """
-        descriptions = [self._describe(i) for i in self._conflict.ops]
-        if self._conflict.kind == register.IMPOSSIBLE_CAS_FAILURE:
-            code = FindingCode.SELF_CONTRADICTION
-            sentence = f"{descriptions[0].full_text}, though that is the value it compared with"
-        elif self._conflict.kind == register.DOUBLE_CAS:
-            code = FindingCode.LOST_UPDATE
-            sentence = (
-                f"{descriptions[-2].full_text} and {descriptions[-1].full_text}: both took "
-                "effect, though the value they compared with was written only once"
-            )
-        else:
-            code = FindingCode.CIRCULAR_DEPENDENCY
-            listing = ", ".join(map(str, descriptions))
-            sentence = (
-                f"none of {listing} can have come first: each expects a value that only another "
-                "of them writes"
-            )
-        if self._conflict.witnesses:
-            evidence = ", ".join(self._describe(i).full_text for i in self._conflict.witnesses)
-            sentence += f"; the outcome of indeterminate operations follows from {evidence}"
-        return self._build_explanation(code, sentence)
-
-    def explain_block_cycle(self) -> ViolationExplanation:
-        """Explain a violation in which each of two values must precede the other.
-
-        The real-time order of one pair of operations puts the first value before the second.
-        Another pair of operations requires the opposite order.
-        """
-        first = self._conflict.first_edge
-        second = self._conflict.second_edge
-        return self._build_explanation(
-            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs(first, second)
+def _argue_about_refusal(explanation: Explanation) -> Iterator[str]:
+    """Argue about a compare-and-set that failed, although it found what it expected."""
+    culprit = explanation.culprit
+    if explanation.code == FindingCode.SELF_CONTRADICTION and culprit.f == "refused":
+        value = format_value(culprit.result)
+        yield (
+            f"{explanation.name(culprit)} expected {value}, and its own answer says that it found "
+            f"{value}. So it had to succeed, whatever came before it. But it failed."
         )
 
-    def explain_chain_inversion(self) -> ViolationExplanation:
-        """Explain a violation in which a newer value was seen before an older one.
 
-        A chain of successful compare-and-sets fixes the order of the two values. But an operation
-        on the newer value returned before an operation on the older value was called.
-        """
-        later, earlier = self._conflict.first_edge
-        return self._build_explanation(
-            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs((later, earlier))
-        )
-
-    def explain_spurious_failure(self) -> ViolationExplanation:
-        """Explain a compare-and-set that failed although its expected value was always present."""
-        early, failed_cas = self._conflict.first_edge
-        phrase = self._describe(failed_cas)
-        value = formatting.format_value(self._register.ops[failed_cas].value[0])
-        sentence = f"{phrase.full_text}, though the value was {value} all that time"
-        if early >= 0:
-            sentence += (
-                f": {self._describe(early)} had completed before the compare-and-set was called"
-            )
-        if self._conflict.second_edge:
-            late = self._describe(self._conflict.second_edge[1])
-            sentence += f", and {late} was called after the compare-and-set had returned"
-        else:
-            sentence += (
-                ", and nothing else can have been written before the compare-and-set returned"
-            )
-        return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence)
-
-    def _describe_real_time_pairs(self, *pairs: tuple[int, ...]) -> str:
-        """Return a sentence that explains the violation by real-time order.
-
-        Each pair `(a, b)` holds two operation indices, where `a` returned before `b` was called.
-        Normally the sentence lists all pairs. If the `b` of one pair is the operation that revealed
-        the violation, the sentence describes only that pair.
-        """
-        for a, b in pairs:
-            if a >= 0 and self._register.ops[b].op_id == self._last_op.op_id:
-                return phrases.format_after(
-                    self._history, self._register.ops[b], self._register.ops[a]
-                )
-        facts = [
-            f"{self._describe(a)} had completed before {self._describe(b)} was called"
-            for a, b in pairs
-            if a >= 0
-        ]
-        return (
-            f"{describe_op(self._history, self._last_op).full_text} cannot be linearized: "
-            f"{', and '.join(facts)}"
-        )
+KINDS = (
+    ObjectKind(
+        ("register", "cas-register", "kv"), RegisterCells, format_headline, _argue_about_refusal
+    ),
+    ObjectKind(tuple(STRING_MODEL_NAMES), StringCells, format_headline, _argue_about_refusal),
+    ObjectKind(("multi-register",), RegisterCells),
+)

@@ -17,8 +17,6 @@ from functools import cached_property
 from itertools import islice
 from typing import Any
 
-from msgspec.structs import replace
-
 from weaklink.checker.base.minimize import minimize_subset
 from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.search.state_table import StateTable
@@ -47,8 +45,6 @@ from weaklink.checker.linearizability.prove.subset.bounded_check import BoundedC
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, OpClass, as_model, is_bundled
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
-from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.proof import make_vertices
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
@@ -62,9 +58,6 @@ MAX_SUSPECTS = 12  # Listing more attempts to write a value would bury the confl
 # For finding out whether a model uses a result.
 MAX_SAMPLED_OPS = 10
 MAX_SAMPLED_STATES = 30
-OMITTED_RESPONSES_NOTE = (
-    "the violation may also depend on the responses to other operations{}, which are not shown"
-)
 
 
 class ResponseMinimizer:
@@ -88,6 +81,7 @@ class ResponseMinimizer:
         self._ops = ops
         self._prefix_length = bisect_right(ops, last_op.ret, key=lambda op: op.call)
         self._checker = BoundedChecker(budget, MAX_RECHECK_WORK)
+        self._found: dict[frozenset[int], set[int] | None] = {}  # By the shown operations.
 
     @cached_property
     def _op_by_id(self) -> dict[int, Operation]:
@@ -115,6 +109,28 @@ class ResponseMinimizer:
             likely_ids: Operations that are probably needed. Others are eliminated first, and
                 earlier ones before later ones.
         """
+        shown = frozenset(shown_ids)
+        if shown not in self._found:  # A second search would have no work left.
+            self._found[shown] = self._minimize(shown, likely_ids)
+        return self._found[shown]
+
+    def suffice(self, op_ids: Iterable[int], *, with_failures: bool = False) -> bool:
+        """Return whether a recheck confirms that the responses of some operations are sufficient.
+
+        `with_failures` adds those of all operations that failed without revealing anything.
+        This does not count toward the work limit of `find_required`.
+        """
+        if self._prefix_length > MAX_RECHECK_WORK:
+            return False
+        kept_ids = set(op_ids)
+        if with_failures:
+            kept_ids |= self._failed_by_id.keys() - self._op_by_id.keys()
+        remaining_work = self._checker.remaining_work
+        is_sufficient = self._is_sufficient(kept_ids)
+        self._checker.remaining_work = remaining_work
+        return is_sufficient
+
+    def _minimize(self, shown_ids: Collection[int], likely_ids: Collection[int]) -> set[int] | None:
         if self._prefix_length > MAX_RECHECK_WORK:
             return None
         completed = {
@@ -332,39 +348,10 @@ def _rerank(ops: list[Operation]) -> list[Operation]:
     return sorted(ranked, key=lambda op: op.call)
 
 
-# Adding the required responses to an anomaly.
+# Responses that a reader needs besides the required ones.
 
 
-def add_required_responses(
-    history: History, anomaly: Anomaly, required_ids: Collection[int] | None, model: Model
-) -> Anomaly:
-    """Add the operations in `required_ids` to the anomaly's counterexample.
-
-    If there are too many to list, a note that names their types is added instead. None stands for
-    too many even to summarize.
-    """
-    proof = anomaly.proof
-    assert proof.culprit is not None
-    if required_ids is None or len(required_ids) > MAX_RECHECK_WORK:
-        vertices = make_vertices(proof.ops, proof.culprit)
-        notes = (OMITTED_RESPONSES_NOTE.format(""),)
-        return replace(anomaly, proof=replace(proof, vertices=vertices, notes=notes))
-    op_ids = sorted({*required_ids, *_find_non_echo_increment(history, model, required_ids)})
-    op_by_index = {history.op_index(op_id): history.ops[op_id] for op_id in op_ids}
-    missing = [index for index in op_by_index if index not in proof.ops]
-    optional = set(proof.optional_ops).difference(op_by_index)
-    if missing and len(proof.ops) + len(missing) > MAX_LISTED_OPS:
-        op_names = ", ".join(sorted({op_by_index[index].f for index in missing}))
-        vertices = make_vertices(proof.ops, proof.culprit, optional)
-        notes = (OMITTED_RESPONSES_NOTE.format(f" ({op_names})"),)
-        return replace(anomaly, proof=replace(proof, vertices=vertices, notes=notes))
-    times = [*anomaly.window, *(op_by_index[index].time for index in missing)]
-    vertices = make_vertices((*proof.ops, *missing), proof.culprit, optional)
-    proof = replace(proof, vertices=vertices, verified=proof.verified is not False)
-    return replace(anomaly, proof=proof, window=(min(times), max(times)))
-
-
-def _find_non_echo_increment(
+def find_non_echo_increment(
     history: History, model: Model, required_ids: Collection[int]
 ) -> set[int]:
     """Find an example that shows that increments return the counter's new total.

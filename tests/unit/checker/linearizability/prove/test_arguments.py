@@ -10,7 +10,7 @@ from tests.support.builders.histories import build_history, ok_op, pending_op
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.bounded_staleness import BoundedStalenessChecker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
-from weaklink.checker.linearizability.prove.messages.stories import PROOF_ONLY_NOTE
+from weaklink.checker.linearizability.prove.messages.notes import PROOF_ONLY_NOTE
 from weaklink.checker.lookup import resolve_model
 from weaklink.harness.report.proof_view import ProofView
 

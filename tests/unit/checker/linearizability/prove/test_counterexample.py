@@ -12,7 +12,7 @@ from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, check
 from weaklink.checker.interface import Verdict
-from weaklink.checker.linearizability.prove.messages.stories import CYCLE_NOTE
+from weaklink.checker.linearizability.prove.messages.notes import CYCLE_NOTE
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op

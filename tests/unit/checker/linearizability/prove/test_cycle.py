@@ -22,8 +22,8 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.initial_state import initial_value_hints
-from weaklink.checker.linearizability.prove.cells import select_cell_view
 from weaklink.checker.linearizability.prove.cycle import SourceIndex, find_cycle
+from weaklink.checker.linearizability.prove.objects.registry import select_cell_view
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.proof import ProofEdge
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
@@ -292,6 +292,18 @@ def test_too_many_acquires_are_counted_if_no_cycle_shows_them() -> None:
         "clients acquired 3 permits and released at most 1, and there are only 1"
     )
     assert (len(anomaly.proof.ops), anomaly.proof.edges) == (4, ())
+
+
+def test_acquires_are_counted_from_the_start_if_the_lock_is_always_contended() -> None:
+    """Each acquire is called before the previous holder's, so no short period has a surplus."""
+    acquires = [ok_op(10 * i - 15, 10 * i + 2, i, "acquire", None) for i in range(2, 22)]
+    releases = [ok_op(10 * i + 3, 10 * i + 4, i, "release", None) for i in range(2, 20)]
+    anomaly = explain("mutex", *acquires, *releases)
+    assert anomaly.description.endswith(
+        "in a period with 38 operations clients acquired the lock 20 times, and released it at "
+        "most 18 times"
+    )
+    assert (len(anomaly.proof.ops), anomaly.proof.omitted_op_count) == (20, 18)
 
 
 def test_holder_of_a_reentrant_lock_is_shown_with_its_holds() -> None:

@@ -18,9 +18,8 @@ from weaklink.checker.interface import Verdict
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation
-from weaklink.checker.linearizability.prove import provers as explain
+from weaklink.checker.linearizability.prove import provers
 from weaklink.checker.linearizability.prove.counterexample import make_observer_predicate
-from weaklink.checker.linearizability.prove.story import StoryFinder
 from weaklink.checker.models.base import Model
 from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.harness.history.history import History
@@ -105,8 +104,7 @@ def test_counterexample_from_mid_history_marks_state_as_assumed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # Neither a cycle nor a story assumes a state.
-    monkeypatch.setattr(explain, "explain_by_inference", lambda *args: None)
-    monkeypatch.setattr(StoryFinder, "find", lambda *args: None)
+    monkeypatch.setattr(provers, "PROVERS", provers.PROVERS[-1:])
     many = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(40)]
     reads = [ok_op(2 * i + 1.2, 2 * i + 1.5, 1, "read", i % 2) for i in range(40)]
     partials = partial_linearizations(

@@ -19,7 +19,7 @@ from tests.support.seeds import Seeds
 from weaklink import MODELS, LinearizabilityChecker
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.prove import from_cycle, story
-from weaklink.checker.linearizability.prove.messages.stories import PROOF_ONLY_NOTE
+from weaklink.checker.linearizability.prove.messages.notes import PROOF_ONLY_NOTE
 from weaklink.checker.proof.anomaly import Anomaly
 
 
@@ -111,7 +111,8 @@ def explain(attempts: list[Attempt], model: str) -> tuple[Anomaly, dict[int, Att
         else:
             rows.append((op.end, process, op.outcome, op.f, value))
     history = history_from_rows(*sorted(rows, key=lambda row: row[0]))
-    (anomaly,) = LinearizabilityChecker(MODELS[model]()).check(history, UnlimitedBudget()).anomalies
+    checker = LinearizabilityChecker(MODELS[model](), find_minimal_proof=True)
+    (anomaly,) = checker.check(history, UnlimitedBudget()).anomalies
     return anomaly, {op.index: attempts[int(op.process)] for op in history.ops}
 
 

@@ -32,9 +32,9 @@ from weaklink.checker.linearizability.decide.search.lazy_insert import (
 from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
 
 MONITORS: dict[str, CollectionMonitor] = {
-    "fifo-queue": registry.MONITORS["queue monitor"],
-    "stack": registry.MONITORS["stack monitor"],
-    "priority-queue": registry.MONITORS["priority queue monitor"],
+    "fifo-queue": registry.MONITORS["queue monitor"].algorithm,
+    "stack": registry.MONITORS["stack monitor"].algorithm,
+    "priority-queue": registry.MONITORS["priority queue monitor"].algorithm,
 }
 
 

@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, keyed_op
 from tests.support.oracles.linearizability import are_ops_linearizable
@@ -15,10 +16,13 @@ from weaklink import check
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.linearizability.decide import portfolio
+from weaklink.checker.linearizability.decide.monitors.registry import REDUCTIONS
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import take_prefix
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.harness.history.history import History
+
+ALGORITHM = "unique values with deletes"
 
 
 def generate_history(seed: int, size: int, clients: int, corruption: float) -> History:
@@ -59,7 +63,7 @@ def generate_history(seed: int, size: int, clients: int, corruption: float) -> H
 def test_verdict_and_first_violation_agree_with_brute_force(
     seeds: Seeds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(portfolio, "MIN_OPS_TO_CONTRACT", 0)
+    monkeypatch.setitem(REDUCTIONS, ALGORITHM, replace(REDUCTIONS[ALGORITHM], min_ops=0))
     model = CasRegisterModel()
     verdicts = Counter[bool]()
     for seed in seeds(600):
@@ -71,7 +75,7 @@ def test_verdict_and_first_violation_agree_with_brute_force(
         if not verdict.valid:
             assert not are_ops_linearizable(model, take_prefix(ops, verdict.end_rank)), seed
             assert are_ops_linearizable(model, take_prefix(ops, verdict.end_rank - 1)), seed
-        if verdict.algorithm == portfolio.CONTRACTION_ALGORITHM:
+        if verdict.algorithm == ALGORITHM:
             verdicts[verdict.valid] += 1
     assert min(verdicts[True], verdicts[False]) > seeds.case_count / 20, verdicts
 
@@ -81,7 +85,7 @@ def test_long_history_of_many_clients_needs_little_search() -> None:
     history = generate_history(0, 3000, 30, 0)
     result = LinearizabilityChecker(CasRegisterModel()).check(history, UnlimitedBudget())
     assert result.verdict == "valid"
-    assert result.data["algorithms"] == {portfolio.CONTRACTION_ALGORITHM: 1}
+    assert result.data["algorithms"] == {ALGORITHM: 1}
 
 
 @pytest.mark.parametrize("model", ["register", "cas-register", "kv"])

@@ -19,8 +19,8 @@ from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation, make_optional
 from weaklink.checker.linearizability.prove import verify
 from weaklink.checker.linearizability.prove.counterexample import Counterexample
-from weaklink.checker.linearizability.prove.from_search import verify_counterexample
 from weaklink.checker.linearizability.prove.irrelevant_ops import drop_irrelevant_ops
+from weaklink.checker.linearizability.prove.minimal_subset import verify_counterexample
 from weaklink.checker.linearizability.prove.start_states import HistoryCuts
 from weaklink.checker.linearizability.prove.subset import minimize
 from weaklink.checker.linearizability.prove.subset.bounded_check import BoundedChecker

@@ -59,7 +59,8 @@ class ExplainedHistory(NamedTuple):
 
 
 def explain_history(model: Any, history: History) -> ExplainedHistory | None:
-    result = LinearizabilityChecker(model, imported=True).check(history, UnlimitedBudget())
+    checker = LinearizabilityChecker(model, imported=True, find_minimal_proof=True)
+    result = checker.check(history, UnlimitedBudget())
     if result.verdict != Verdict.INVALID:
         return None
     anomaly = result.anomalies[0]

@@ -111,10 +111,12 @@ class NoisyHistory:
             self.record("read", old)
 
     def explain(self) -> Anomaly:
-        result = LinearizabilityChecker(self.model).check(History(self.ops), UnlimitedBudget())
+        checker = LinearizabilityChecker(self.model, find_minimal_proof=True)
+        result = checker.check(History(self.ops), UnlimitedBudget())
         (anomaly,) = result.anomalies
         proof = anomaly.minimal_proof or anomaly.proof
-        assert proof.verified and not proof.omitted_op_count and not proof.notes
+        assert proof.verified and not proof.omitted_op_count
+        assert all(note.startswith("No omitted operation could help") for note in proof.notes)
         return anomaly
 
 

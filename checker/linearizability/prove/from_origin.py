@@ -1,20 +1,18 @@
-"""Say where a value came from, if no write to its key can have supplied it in time."""
+"""Prove a violation by where a value came from, if no write can have supplied it in time."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec.structs import replace
 
 from weaklink.checker.linearizability.encode.operations import Operation
-from weaklink.checker.linearizability.prove.cells import ElementCells, RegisterCells
-from weaklink.checker.linearizability.prove.counterexample import (
-    SEARCH_VIOLATION_KIND,
-    ViolationExplanation,
-)
-from weaklink.checker.linearizability.prove.cycle import SourceIndex
+from weaklink.checker.linearizability.prove.cells import ANY_CELL, CellObservation, CellView
+from weaklink.checker.linearizability.prove.explanation import Explanation
+from weaklink.checker.linearizability.prove.from_cycle import close_cycle, select_view_for_orders
 from weaklink.checker.linearizability.prove.messages import phrases
-from weaklink.checker.linearizability.prove.messages.phrases import HeadlineContext
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.proof import name_operations
 from weaklink.harness.history.formatting import format_value
@@ -28,76 +26,91 @@ _ORIGIN_CODES = (
 )
 
 
-def explain_origin(context: HeadlineContext, index: SourceIndex) -> ViolationExplanation | None:
+def prove_by_origin(claim: Explanation) -> Explanation | None:
     """Explain a value that came from a later write, a failed one, another key, or nowhere.
 
     Returns None if a write to the key that began in time can have supplied each value that the
     offending operation saw.
     """
-    is_register = isinstance(index.cells, RegisterCells)
-    if context.model.multi_key or not (is_register or isinstance(index.cells, ElementCells)):
+    violation = claim.violation
+    view = select_view_for_orders(claim)
+    if view is None or not view.storing_verb or violation.model.multi_key:
         return None
-    for observation in index.cells.list_observations(context.culprit):
-        if observation.is_negated or index.accepts_initial(observation):
+    cells = view(violation.model, violation.ops, [claim.culprit, *claim.ops])
+    called = bisect_right(violation.ops, claim.culprit.ret, key=lambda op: op.call)
+    for observation in cells.list_observations(claim.culprit):
+        if observation.is_negated or observation.accepts(cells.get_initial_value(observation.cell)):
             continue
-        writes = list(index.find(observation))
-        if all(write.call > context.culprit.ret for write in writes):
-            value = observation.value if is_register else observation.cell
-            verb = "written" if is_register else "added"
-            if writes:
-                first = min(writes, key=lambda write: write.call)
-                return _explain_later_write(context, value, first, verb)
-            return _explain_missing_write(context, value, verb)
+        if _find_source(cells, observation, reversed(range(called))):
+            continue
+        value = cells.get_observed_value(observation)
+        write = _find_source(cells, observation, range(called, len(violation.ops)))
+        if write is None:
+            return _explain_missing_write(claim, value, view.storing_verb)
+        return close_cycle(_explain_later_write(claim, value, write, view.storing_verb))
+    return None
+
+
+def _find_source(
+    cells: CellView, observation: CellObservation, rows: Iterable[int]
+) -> Operation | None:
+    """Return the first operation in these rows that can have stored what `observation` found."""
+    for row in rows:
+        op = cells.ops[row]
+        if op.op_id != observation.op.op_id:
+            for write in cells.list_writes(op):
+                if write.cell in (observation.cell, ANY_CELL) and observation.accepts(write.value):
+                    return op
     return None
 
 
 def _explain_later_write(
-    context: HeadlineContext, value: Any, write: Operation, verb: str
-) -> ViolationExplanation:
-    explanation = context.explanation.with_only([context.culprit, write])
-    if not _is_sentence_usable(context):
-        sentence = phrases.format_future_read(context.history, context.culprit, write)
+    claim: Explanation, value: Any, write: Operation, verb: str
+) -> Explanation:
+    explanation = claim.with_only([claim.culprit, write])
+    if not _is_sentence_usable(claim):
+        sentence = phrases.format_future_read(claim.violation.history, claim.culprit, write)
         explanation = replace(explanation, sentence=sentence)
-    headline = f"{_describe_result(context, value)} before it was {verb} (value from the future)"
+    headline = f"{_describe_result(claim, value)} before it was {verb} (value from the future)"
     return replace(explanation, headline=headline)
 
 
-def _explain_missing_write(context: HeadlineContext, value: Any, verb: str) -> ViolationExplanation:
-    history = context.history
-    culprit = context.culprit
-    explanation = context.explanation.with_only([culprit])
+def _explain_missing_write(claim: Explanation, value: Any, verb: str) -> Explanation:
+    history = claim.violation.history
+    culprit = claim.culprit
+    explanation = claim.with_only([culprit])
     result_text = phrases.describe_op(history, culprit).full_text
     if value_key(culprit.result) != value or culprit.f == "cas":
         result_text += f", having found {format_value(value)}"
 
     failed_id, reason = phrases.find_failed_write(history, culprit.op_id, value)
     origin_id = _find_write_to_other_key(history, culprit, value) if failed_id is None else None
-    argument = _argue_missing_write(context, value, verb, failed_id, origin_id)
-    explanation = replace(explanation, argument=argument, headline="")
+    argument = _argue_missing_write(claim, value, verb, failed_id, origin_id)
+    explanation = replace(explanation, notes=(argument,), headline="")
     if origin_id is not None:
         write = phrases.describe_op_at(history, origin_id)
         fact = f"which was {verb} only to key {format_value(write.key)}"
         return replace(
             explanation,
             origin_id=origin_id,
-            headline=f"{_describe_result(context, value)}, {fact} (value from another key)",
+            headline=f"{_describe_result(claim, value)}, {fact} (value from another key)",
             sentence=f"{result_text}, {fact}, by {write.actor}",
         )
     explanation = replace(explanation, origin_id=failed_id)
-    if _is_sentence_usable(context) and failed_id == context.explanation.origin_id:
+    if _is_sentence_usable(claim) and failed_id == claim.origin_id:
         return explanation
     reason = reason or phrases.format_unknown_origin(history, culprit.op_id, value, verb)
     return replace(explanation, sentence=f"{result_text}, {reason}")
 
 
 def _argue_missing_write(
-    context: HeadlineContext, value: Any, verb: str, failed_id: int | None, foreign_id: int | None
+    claim: Explanation, value: Any, verb: str, failed_id: int | None, foreign_id: int | None
 ) -> str:
     """Say why the culprit cannot have found `value`.
 
     `failed_id` is a failed write of the value, and `foreign_id` a write of it to another key.
     """
-    culprit_id = context.culprit.op_id
+    culprit_id = claim.culprit.op_id
     names = name_operations(i for i in (culprit_id, failed_id, foreign_id) if i is not None)
     text = format_value(value)
     premise = (
@@ -110,7 +123,7 @@ def _argue_missing_write(
             f"no effect. No other operation, drawn or not, can have {verb} {text}."
         )
     if foreign_id is not None:
-        key = format_value(context.history.ops[foreign_id].key)
+        key = format_value(claim.violation.history.ops[foreign_id].key)
         return (
             f"{premise} No operation on this key can have done so. {names[foreign_id]} has the "
             f"same value, but for key {key}."
@@ -118,15 +131,14 @@ def _argue_missing_write(
     return f"{premise} But no other operation on this key, drawn or not, can have done so."
 
 
-def _is_sentence_usable(context: HeadlineContext) -> bool:
+def _is_sentence_usable(claim: Explanation) -> bool:
     """Return whether a monitor has already said where the value came from."""
-    explanation = context.explanation
-    return explanation.kind != SEARCH_VIOLATION_KIND and explanation.code in _ORIGIN_CODES
+    return not claim.is_from_search and claim.code in _ORIGIN_CODES
 
 
-def _describe_result(context: HeadlineContext, value: Any) -> str:
-    f = context.history.ops[context.culprit.op_id].f
-    subject = context.serving_node() or phrases.with_article(phrases.OP_NOUNS.get(f, f))
+def _describe_result(claim: Explanation, value: Any) -> str:
+    f = claim.violation.history.ops[claim.culprit.op_id].f
+    subject = claim.serving_node() or phrases.with_article(phrases.OP_NOUNS.get(f, f))
     return f"{subject} {'found' if f in ('cas', 'contains') else 'returned'} {format_value(value)}"
 
 
