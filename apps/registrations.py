@@ -65,7 +65,7 @@ DRIVER_PROVIDERS = {"process-sim": "weaklink.apps.simulation.provider:PROVIDER"}
 
 # Connections
 
-CLUSTER_SELECTORS = {"application": "weaklink.apps.cluster.selection:ApplicationClusterSelector"}
+CLUSTER_FACTORIES = {"application": "weaklink.apps.cluster.factory:create_application_cluster"}
 AUXILIARY_SERVICES = {"stub": "weaklink.apps.services.stubs.options:StubService"}
 
 

@@ -1,216 +1,214 @@
-"""The cluster of an application, which a sweep can save and restore."""
+"""The cluster of an application, with stubs, interception and checkpoints."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import sys
-from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from functools import cached_property
-from pathlib import Path
+from typing import Any
 
-from weaklink.apps.checkpoints.adapters import SupportsCheckpoints
-from weaklink.apps.checkpoints.state import ControllerState
-from weaklink.apps.checkpoints.store import CheckpointError
-from weaklink.apps.checkpoints.workspace import CheckpointWorkspace, WorkspaceDirectories
-from weaklink.apps.cluster.config import extend_config
-from weaklink.apps.cluster.interception import InterceptingCluster
-from weaklink.apps.codes import AppErrorCode, AppGapCode
-from weaklink.apps.intercept.certificates import TRUST_DIRECTORY, RunAuthority
+from msgspec.structs import replace
+
+from weaklink.apps.cluster.checkpoints import ClusterCheckpoints
+from weaklink.apps.cluster.config import ApplicationConfig
+from weaklink.apps.cluster.interception import StepInterceptor
+from weaklink.apps.cluster.launcher import ApplicationLauncher
+from weaklink.apps.cluster.platform import ApplicationPlatform
+from weaklink.apps.codes import AppGapCode
+from weaklink.apps.intercept.actions import KillSender, MarkStepFault
+from weaklink.apps.services.stubs.calls import RunCertificate, SupportsStubCalls
+from weaklink.apps.services.stubs.server import StubServers
 from weaklink.checker.proof.gaps import Gap
-from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
-from weaklink.harness.base.errors import InfrastructureError, describe_exception
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
-from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
-from weaklink.harness.drivers.live.processes.scratch_directory import remove_tree
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.drivers.live.platforms.placement import RunSetup
+from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.node_exits import NodeExit
+from weaklink.nemesis.actions import (
+    ActionResult,
+    ClockAction,
+    ConnectionFault,
+    DiskAction,
+    ExternalSystemAction,
+)
 
-FLUSH_TIMEOUT_S = 60.0
-# The runs of a sweep mostly wait, and aim at no role.
-SESSION_ROLE_INTERVAL_S = 3.0
 
+class ApplicationCluster(ExternalCluster):
+    """A cluster in which the controller serves the stubs, and may parse the connections.
 
-class ApplicationCluster(InterceptingCluster):
-    """A cluster with stubs, interception and checkpoints."""
+    Attributes:
+        tap: Gives access to the network's requests.
+        certificates: The run's authority and certificate.
+        steps: Records the nodes' steps, and injects faults into single requests.
+        checkpoints: Saves and restores the cluster.
+    """
 
-    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        config = extend_config(config)
-        super().__init__(config, directory, options)
-        self._captured_secrets: dict[str, None] = {}  # An ordered set.
-        self._checkpoint_cleanup = contextlib.ExitStack()
-        self._workspace: CheckpointWorkspace | None = None
-        self._restored_directory: Path | None = None
-        if config.checkpoint_store and config.restored_checkpoint:
-            self._restored_directory = config.checkpoint_store / config.restored_checkpoint
-            self._launcher.is_restored = True
-            self._skips_setup = True
+    _config: ApplicationConfig
+    _launcher: ApplicationLauncher
 
-    def find_gaps(self) -> Sequence[Gap]:
-        gaps = super().find_gaps()
-        if self._config.session:  # A sweep lists an unused stub in its coverage table.
-            return [gap for gap in gaps if gap.code != AppGapCode.STUB_NOT_CALLED]
-        return gaps
+    def __init__(self, setup: RunSetup, platform: ApplicationPlatform) -> None:
+        assert isinstance(setup.config, ApplicationConfig)
+        self._parts = platform
+        self.tap = platform.tap
+        self.certificates = platform.certificates
+        super().__init__(setup, platform.core)
+        self.starter.yields_to_waiting_fault = self._config.records_steps
+        self.steps = StepInterceptor(
+            self._config, platform, self.roles, self.link_fault_tags, self.starter.waiting_fault
+        )
+        self.checkpoints = ClusterCheckpoints(
+            self._config, self, platform, self._launcher, self.stubs
+        )
 
-    async def open(self) -> None:
-        if self._config.checkpoint_store:
-            self._open_checkpoint_store(self._config.checkpoint_store)
-        await super().open()
+    @cached_property
+    def stubs(self) -> StubServers:
+        """The servers of the stubs, and their calls."""
+        return StubServers(self.tap, self.triggers)
 
-    async def close(self) -> None:
-        with self._checkpoint_cleanup:
-            await super().close()
+    def _create_launcher(self) -> ApplicationLauncher:
+        return ApplicationLauncher(self._config, self._parts, self.stubs, self._adapter_failures)
 
-    def _list_working_directories(self) -> set[str]:
-        return {*super()._list_working_directories(), self._config.command_directory} - {""}
-
-    def _choose_role_interval_s(self) -> float:
-        if not self._config.session:
-            return super()._choose_role_interval_s()
-        return SESSION_ROLE_INTERVAL_S
-
-    def count_crashes(self) -> Counter[NodeId]:
-        """Return how often each node has exited with an error, to be restarted automatically."""
-        return self._restarter.count_crashes()
-
-    # Checkpoints
-
-    async def save_checkpoint(self, name: str) -> None:
-        """Pause all nodes, copy their files and the stubs' state, and let them continue.
-
-        Args:
-            name: A new file name in the run's `checkpoint_store`.
-
-        Raises:
-            CheckpointError: If copying is impossible or unsafe. The nodes continue.
-        """
-        assert self._config.checkpoint_store
-        directory = self._config.checkpoint_store / name
-        self._check_checkpoint_support()
-        try:
-            directory.mkdir()
-            await self._prepare_checkpoint()
-            async with self._pause_nodes():
-                try:
-                    self._export_state().save(directory)
-                    await self._save_files(directory)
-                except BaseException:
-                    remove_tree(directory)  # The nodes must not continue on a full disk.
-                    raise
-        except (OSError, InfrastructureError) as error:
-            reason = describe_exception(error).message
-            raise CheckpointError(f"the nodes could not be paused and copied: {reason}") from error
+    def is_stub(self, node: NodeId) -> bool:
+        """Return whether a node belongs to a stub service."""
+        return isinstance(self.system.service_of(node), SupportsStubCalls)
 
     def get_node_directory(self, node: NodeId) -> str:
         """Return the directory that has a node's files, on its host."""
         return self._nodes[node].directory
 
-    def _check_checkpoint_support(self) -> None:
-        if self.system.node_settings.host_services:
-            raise CheckpointError("the data of `host_services` is outside the run")
-        if unsupported := self._nodes.keys() - self._checkpoint_adapters.keys():
-            raise CheckpointError(f"the adapter of {min(unsupported)} does not support checkpoints")
-
-    @cached_property
-    def _checkpoint_adapters(self) -> dict[NodeId, SupportsCheckpoints]:
-        adapters = {node: self.system.service_of(node) for node in self._nodes}
-        return {
-            node: adapter
-            for node, adapter in adapters.items()
-            if isinstance(adapter, SupportsCheckpoints)
-        }
-
-    async def _prepare_checkpoint(self) -> None:
-        """Have the running nodes write out their data, or raise CheckpointError."""
-        if self._workspace is None:
-            raise CheckpointError("only live programs on a local Linux machine can be copied")
-        if self._disks.backend:
-            raise CheckpointError("disks that are prepared for faults cannot be copied")
-        await self._flush_nodes()
-
-    async def _flush_nodes(self) -> None:
-        for node, adapter in self._checkpoint_adapters.items():
-            try:
-                async with asyncio.timeout(FLUSH_TIMEOUT_S):
-                    await adapter.flush(self.network.direct_addresses[node])
-            except Exception as error:  # Each client library has different exceptions.
-                reason = describe_exception(error).message
-                raise CheckpointError(f"{node} did not save its data: {reason}") from error
-
-    async def _save_files(self, directory: Path) -> None:
-        """Copy the paused nodes' files to a checkpoint, or raise OSError or CheckpointError."""
-        assert self._workspace
-        await await_shielded(asyncio.to_thread(self._workspace.writer.save, directory))
-
-    def _export_state(self) -> ControllerState:
-        adapters = self._checkpoint_adapters
-        return ControllerState(
-            adapters={node: adapter.export_state() for node, adapter in adapters.items()},
-            stub_calls=self.stubs.calls,
-            setup_wrote_data=self._launcher.setup_wrote_data,
-            node_ports=self.network.node_ports,
-            relay_ports=self.network.relay_ports,
-            authority=self._authority.key_pair if self._authority else None,
-            certificate=self._certificate_pem,
-            secrets=list(self._captured_secrets),
-        )
-
-    def _import_state(self, state: ControllerState) -> None:
-        for node, adapter in self._checkpoint_adapters.items():
-            adapter.import_state(state.adapters[node])
-        self.stubs.restore_calls(state.stub_calls)
-        self._launcher.setup_wrote_data = state.setup_wrote_data
-        self.network.node_ports = state.node_ports
-        self.network.relay_ports = state.relay_ports
-        if state.authority:
-            self._authority = RunAuthority(state.authority)
-        self._certificate_pem = state.certificate
-        for secret in state.secrets:
-            register_captured_secret(secret)
-
-    def _open_checkpoint_store(self, store: Path) -> None:
-        """Prepare to save checkpoints, and restore the one that the run starts from."""
-        self._checkpoint_cleanup.enter_context(
-            subscribe_to_secrets(self._captured_secrets.setdefault)
-        )
+    async def open(self) -> None:
+        monitor = self._parts.monitor
         try:
-            if self._restored_directory:
-                self._import_state(ControllerState.load(self._restored_directory))
-            if self.hosts.kind in ("local", "namespaces") and sys.platform == "linux":
-                self._open_workspace(CheckpointWorkspace(store))
-        except OSError as error:
-            name = self._config.restored_checkpoint
-            action = f"restore the checkpoint {name!r}" if name else "prepare for checkpoints"
-            raise InfrastructureError(
-                f"cannot {action}: {error.strerror}",
-                code=AppErrorCode.CHECKPOINT_UNAVAILABLE,
-                errno=error.errno,
-            ) from error
-        self._working_directories.keep_real(store)
+            self.checkpoints.open()
+            self.steps.check_planned_faults()
+            if self._list_tls_stubs():
+                authority = self.certificates.authority
+                self._launcher.trust_directory = self._parts.install_authority(authority)
+            await super().open()
+        except InfrastructureError as error:
+            explained = await monitor.explain_failed_start(error, list(self.stubs.find_gaps()))
+            raise explained from error.__cause__
+        await monitor.finish_start()
 
-    def _open_workspace(self, workspace: CheckpointWorkspace) -> None:
-        assert self._reaper
-        self._checkpoint_cleanup.callback(workspace.close)
-        workspace.open(self._restored_directory)
-        self._workspace = workspace
-        self._working_directories = WorkspaceDirectories(self.run_directory, workspace)
-        self._reaper.move_home(workspace.home)
-        self._trust_directory = workspace.scratch / TRUST_DIRECTORY
-        self._launcher.job_parent = workspace.nodes
-        for node, member in self._nodes.items():
-            member.directory = str(workspace.nodes / node)
+    def _list_working_directories(self) -> set[str]:
+        return {*super()._list_working_directories(), self._config.command_directory} - {""}
 
-    @contextlib.asynccontextmanager
-    async def _pause_nodes(self) -> AsyncIterator[None]:
-        async with contextlib.AsyncExitStack() as paused:
-            for node, member in self._nodes.items():
-                if member.is_active():
-                    await self.pause(node)
-                    paused.push_async_callback(self._resume_if_up, member)
-            yield
+    async def _open_network(self) -> None:
+        await super()._open_network()
+        intercepts = self._config.intercepts_requests
+        has_https = any(address.uses_https for address in self.network.addresses.values())
+        if (tls_stubs := self._list_tls_stubs()) or (intercepts and has_https):
+            hosts = (host for node in tls_stubs for host in self.tap.list_host_names(node))
+            self.stubs.certificate = RunCertificate(
+                self.certificates.issue(hosts),
+                frozenset(tls_stubs),
+                self.stubs.record_failed_handshake,
+            )
+        if intercepts:
+            await self.steps.open(self.stubs.certificate)
 
-    async def _resume_if_up(self, member: ClusterMember) -> None:
-        if member.process is not None:
-            await self.resume(member.name)
+    def _list_tls_stubs(self) -> list[NodeId]:
+        services = {node: self.system.service_of(node) for node in self._nodes}
+        return [
+            node
+            for node, service in services.items()
+            if isinstance(service, SupportsStubCalls) and any(service.port_tls.values())
+        ]
+
+    async def _start_nodes(self) -> None:
+        await super()._start_nodes()
+        await self.steps.watch_for_bypasses()
+
+    async def close(self) -> None:
+        async with AsyncExitStack() as cleanup:  # In reverse order, even after an error.
+            cleanup.callback(self.checkpoints.close)
+            cleanup.push_async_callback(super().close)
+            cleanup.push_async_callback(self.stubs.close)
+            self._supervisor.close()  # A stub that stops now has not crashed.
+            self.steps.close()
+
+    # Observation
+
+    def watch_triggers(self) -> None:
+        super().watch_triggers()
+        self.steps.start_recording()
+
+    def _watch_node(self, member: ClusterMember) -> None:
+        watch = self._parts.watch_triggers
+        if self.is_stub(member.name):  # It reports each line of its log itself.
+            return
+        if watch is None:
+            super()._watch_node(member)
+        elif polling := watch(member, self.triggers, self.roles):
+            self._supervisor.run_in_background(polling)
+
+    def start_recording(
+        self, on_observation: Callable[[Op], None], now: Callable[[], Nanos]
+    ) -> None:
+        self.stubs.start_recording(on_observation, now)
+
+    def _add_circumstances(self, exit: NodeExit) -> NodeExit:
+        exit = super()._add_circumstances(exit)
+        if self.steps.has_killed_sender(exit.node):
+            return replace(exit, may_be_signaled=True, is_fault_target=True)
+        return exit
+
+    async def collect_final_states(self) -> dict[NodeId, NodeState]:
+        await self.steps.record_traffic()
+        return await super().collect_final_states()
+
+    async def collect_metrics(self) -> dict[str, Any]:
+        return await super().collect_metrics() | self._parts.monitor.collect_metrics()
+
+    async def collect_notes(self) -> Sequence[RunNote]:
+        return [*await super().collect_notes(), *await self._parts.monitor.collect_notes()]
+
+    def find_gaps(self) -> Sequence[Gap]:
+        gaps = [*self.stubs.find_gaps(), *super().find_gaps()]
+        if self._config.session:  # A sweep lists an unused stub in its coverage table.
+            return [gap for gap in gaps if gap.code != AppGapCode.STUB_NOT_CALLED]
+        return gaps
+
+    # Faults
+
+    async def kill(self, node: NodeId) -> ActionResult:
+        """Kill a node. The simulator may first wait for a send or a file change, and says so."""
+        if not self._config.is_sandboxed:
+            return await super().kill(node)
+        due = time.monotonic_ns()
+        result = await super().kill(node)
+        return replace(result, delay=(time.monotonic_ns() - due) // MS * MS)
+
+    async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
+        if self.is_stub(node) and not self.platform.disks.no_power_failure_reason:
+            return await self.kill(node)
+        return await super().crash(node, torn=torn)
+
+    async def set_clock(self, action: ClockAction) -> ActionResult:
+        if self.is_stub(action.node):
+            return ActionResult(False, f"{action.node} is a stub, which has no clock")
+        return await super().set_clock(action)
+
+    async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
+        if self.is_stub(action.node):
+            return ActionResult(False, f"{action.node} is a stub, which has no disk")
+        return await super().apply_disk_fault(action)
+
+    async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
+        if isinstance(action, MarkStepFault):
+            return self.steps.mark_step_fault(action)
+        if isinstance(action, KillSender):
+            return await self.steps.kill_sender(action)
+        return await super().run_admin_action(action)
+
+    def _apply_connection_fault(self, action: ConnectionFault) -> None:
+        self.steps.apply_request_fault(action)
+
+    async def heal_link_fault(self, tag: str) -> ActionResult:
+        """Heal a link fault or a request-level fault. The result counts what it affected."""
+        return self.steps.heal_request_fault(tag) or await super().heal_link_fault(tag)

@@ -50,8 +50,9 @@ class ApplicationEnvironment(LiveEnvironment):
             self._on_observation,
             self.cluster.stubs.calls,
         )
-        if config.records_steps and isinstance(network.interception, RelayInterception):
-            network.interception.ignore_queries(self.property_poller.is_query_running)
+        tap = self.cluster.tap
+        if config.records_steps and isinstance(tap.interception, RelayInterception):
+            tap.interception.ignore_queries(self.property_poller.is_query_running)
 
     async def query_baselines(self) -> None:
         """Run the properties' queries once before the workload, to get starting values.

@@ -46,4 +46,4 @@ class ApplicationSession(ClusterSession):
 
     async def list_undecoded_flows(self) -> list[TrafficFlow]:
         """Return the traffic whose steps are labeled only by their position."""
-        return self._cluster.network.interception.list_undecoded_flows()
+        return self._cluster.tap.interception.list_undecoded_flows()

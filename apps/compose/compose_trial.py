@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from weaklink.apps.compose.container_spec import DATABASE_PROTOCOLS, HTTP_PROTOCOLS, ObservedService
 from weaklink.apps.compose.containers.handshakes import identify_protocol
-from weaklink.apps.compose.containers.trial import TrialCluster
+from weaklink.apps.compose.containers.trial import ProjectTrial
 from weaklink.apps.compose.loader import escape
 from weaklink.apps.compose.logins import DatabaseLogin, list_logins
 from weaklink.apps.compose.servers import find_endpoint, find_project_logins
@@ -22,7 +22,6 @@ from weaklink.apps.sweep.scenario.stores.discovery import create_server_reader
 from weaklink.apps.sweep.scenario.stores.tables import StoreAccessError, StoreReader
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.build import components
-from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 from weaklink.harness.executors.process_pool import imap_unordered
 from weaklink.harness.history.node_state import NodeId
@@ -72,25 +71,25 @@ def _observe_in_worker(entry: str, plan: Plan) -> dict[str, ObservedService]:
 
 
 async def _observe(config: DriverConfig, directory: Path, entry: str) -> dict[str, ObservedService]:
-    cluster = TrialCluster(config, directory, config.driver_options(LiveOptions))
+    trial = ProjectTrial(config, directory)
     try:
-        await cluster.open()
-        inspector = _ProjectInspector(cluster)
+        await trial.cluster.open()
+        inspector = _ProjectInspector(trial)
         await inspector.wait_for_entry(entry)
         return await inspector.inspect()
     finally:
-        await cluster.close()
+        await trial.cluster.close()
 
 
 class _ProjectInspector:
     """Inspects the first node of each service."""
 
-    def __init__(self, cluster: TrialCluster) -> None:
-        assert isinstance(cluster.system, ComposeSystem)
-        self._cluster = cluster
-        self._network = cluster.network
-        self._model = cluster.system.model
-        self._project = project = cluster.system.container_project
+    def __init__(self, trial: ProjectTrial) -> None:
+        assert isinstance(trial.system, ComposeSystem)
+        self._trial = trial
+        self._network = trial.network
+        self._model = trial.system.model
+        self._project = project = trial.system.container_project
         self._nodes: dict[str, NodeId] = {}
         for node, container in project.containers.items():
             if node in project.identities:
@@ -98,10 +97,10 @@ class _ProjectInspector:
 
     async def wait_for_entry(self, entry: str) -> None:
         name, _, port = entry.partition(":")
-        group = self._cluster.system.services.get(name, ())
+        group = self._trial.system.services.get(name, ())
         for service, node in self._nodes.items():
             if service == name or node in group:
-                await self._cluster.wait_for_listener(node, int(port) if port.isdecimal() else None)
+                await self._trial.wait_for_listener(node, int(port) if port.isdecimal() else None)
 
     async def inspect(self) -> dict[str, ObservedService]:
         found = await asyncio.gather(*map(self._inspect_service, self._nodes))
@@ -117,7 +116,7 @@ class _ProjectInspector:
         """Return whether a service's data is that of another one, as with a connection pooler."""
         node = self._nodes[name]
         protocol = services[name].protocol
-        system = self._cluster.system
+        system = self._trial.system
         return protocol in DATABASE_PROTOCOLS and any(
             services[service].protocol == protocol
             and system.service_of(other) is not system.service_of(node)
@@ -128,7 +127,7 @@ class _ProjectInspector:
 
     async def _inspect_service(self, name: str) -> ObservedService:
         node = self._nodes[name]
-        if not self._cluster.is_running(node):
+        if not self._trial.is_running(node):
             return ObservedService(has_exited=True)
         declared = list(self._project.ports[node].values())
         listening = await self._network.list_open_ports(node)
@@ -157,7 +156,7 @@ class _ProjectInspector:
     async def _find_login(self, name: str, port: int, protocol: str) -> Mapping[str, Any] | None:
         address, relay_port = self._network.open_direct_relay(self._nodes[name], port)
         environments = {
-            service: await self._cluster.read_environment(node)
+            service: await self._trial.read_environment(node)
             for service, node in self._nodes.items()
         }
         candidates: dict[str, Mapping[str, Any]] = {}

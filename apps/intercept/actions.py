@@ -1,4 +1,4 @@
-"""The actions of the `http` and `step` faults, which `InterceptingCluster` executes."""
+"""The actions of the `http` and `step` faults, which `StepInterceptor` executes."""
 
 from __future__ import annotations
 

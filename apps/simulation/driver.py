@@ -58,6 +58,7 @@ from weaklink.harness.interfaces.driver import (
 )
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_exits import ExitRecord
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.node_logs import NODE_LOG_FILE
@@ -88,9 +89,10 @@ PRELOADED_PACKAGES = (
     "weaklink.checker.run.node_reports",
     "weaklink.systems.programs.system",
     "weaklink.apps.services.workload.assembly",
+    "weaklink.apps.cluster.application",
     "weaklink.apps.cluster.driver",
-    "weaklink.apps.cluster.selection",
-    "weaklink.apps.simulation.backend.cluster",
+    "weaklink.apps.cluster.factory",
+    "weaklink.apps.simulation.backend.platform",
     "weaklink.apps.simulation.provider",
     "weaklink.apps.services.building.assembler",
     "weaklink.harness.build.driver_options",
@@ -350,12 +352,22 @@ class _ControllerSession:
             infrastructure_errors=list(
                 map(self._with_real_log_path, self._result.infrastructure_errors)
             ),
+            exits=self._with_real_log_paths(self._result.exits),
         )
 
     def close(self) -> None:
         """Stop watching files."""
         while self._size_trackers:
             self._size_trackers.popitem()[1].close()
+
+    def _with_real_log_paths(self, record: ExitRecord | None) -> ExitRecord | None:
+        if record is None:
+            return None
+        events = (
+            msgspec.structs.replace(event, error=self._with_real_log_path(event.error))
+            for event in record.events
+        )
+        return msgspec.structs.replace(record, events=tuple(events))
 
     def _with_real_log_path(self, error: ErrorInfo) -> ErrorInfo:
         """Return `error` with its `log_path` converted to a path outside the simulation."""

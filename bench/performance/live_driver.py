@@ -18,6 +18,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.run.exits import judge_exit
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.build import components
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -124,7 +125,9 @@ def main() -> None:
         )
         system = components.build_system(spec)
         nemesis = components.build_noop_nemesis()
-        config = DriverConfig(spec, system, nemesis, 1, args.concurrency, directory)
+        config = DriverConfig(
+            spec, system, nemesis, 1, args.concurrency, directory, judge_exit=judge_exit
+        )
         result = LiveDriver().drive(config, load, lambda status: None)
         load.file.close()
     completed = sum(load.completions_by_type.values())

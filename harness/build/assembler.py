@@ -7,6 +7,7 @@ from functools import partial
 
 from weaklink import systems
 from weaklink.checker.interface import Checker
+from weaklink.checker.run.exits import judge_exit
 from weaklink.harness.analysis.health_check import OperationHealthCheck
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.build import components
@@ -71,6 +72,7 @@ class RunAssembler:
             has_composite_ops=built.workload.wrap_client is not None,
             recovery_time=plan.final_read_delay,
             may_destroy_data=built.may_destroy_data,
+            judge_exit=judge_exit,
         )
 
     def build_interpreter(

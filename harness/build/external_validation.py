@@ -8,6 +8,7 @@ from typing import Protocol, runtime_checkable
 from weaklink.harness.base.install_hints import REMOTE_PACKAGES_PROBLEM
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.build.driver_providers import is_driver_installed
+from weaklink.harness.drivers.live.platforms import choice
 from weaklink.harness.interfaces.driver import select_driver
 from weaklink.harness.interfaces.external_settings import SimulationSupport
 from weaklink.harness.interfaces.external_system import ExternalSystem
@@ -114,12 +115,9 @@ def explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
     """Return why a live run of the plan cannot use TCP relays, or "" if it can or is simulated."""
     if plan.driver.is_simulated:
         return ""
-    if not system.capabilities.supports_relays:
-        return f"{system.name!r} would bypass"
-    if plan.hosts not in ("local", "namespaces"):
-        return "work only on this machine: use `hosts: local`"
-    if plan.driver_options.get("network_backend") == "nft":
-        return "`network_backend: nft` disables"
+    needs = choice.describe_needs(system, plan.hosts, plan.driver_options)
+    if reason := choice.explain_no_relays(needs):
+        return reason
     if any(
         fault.options.get("duplicate") or fault.options.get("reorder") for fault in plan.nemesis
     ):

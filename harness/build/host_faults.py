@@ -16,11 +16,12 @@ def explain_unavailable_fault(plan: Plan, system: System, name: str) -> str:
     is_local = plan.hosts in LOCAL_HOST_KINDS and not plan.driver.is_simulated
     if not (is_local and isinstance(system, ExternalSystem)):
         return ""
+    from weaklink.harness.drivers.live.platforms.choice import describe_needs
     from weaklink.harness.machine.doctor import host_probes  # Slow to import.
 
     explain = host_probes.explain_unavailable_fault
     if plan.driver is DriverMode.VM:
         explain = host_probes.explain_unavailable_guest_fault
-    if problem := explain(name, has_relays=system.capabilities.supports_relays):
+    if problem := explain(name, describe_needs(system, plan.hosts, plan.driver_options)):
         return f"This machine cannot inject them ({problem}); see `weaklink doctor`."
     return ""

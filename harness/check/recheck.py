@@ -15,6 +15,12 @@ from weaklink.checker.base.limited_check import describe_omission, load_within_l
 from weaklink.checker.interface import Checker, CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap
+from weaklink.checker.run.node_crashes import (
+    EXIT_GAP_CODES,
+    NODE_CRASHES_CHECK,
+    check_exits,
+    find_exit_gaps,
+)
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
@@ -39,11 +45,16 @@ from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import collect_evidence
 from weaklink.harness.results.checked_run import CheckedRun
-from weaklink.harness.results.outcomes import EVIDENCE_CHECK, compare_all_with_expected
+from weaklink.harness.results.outcomes import (
+    COMPLETENESS_CHECK,
+    EVIDENCE_CHECK,
+    compare_all_with_expected,
+)
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import PLAN_FILE, RESULTS_FILE, StoredRun, load_run
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.saved_exits import SavedExits, load_exits
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.systems import get_system_traits
 
@@ -74,9 +85,9 @@ class _SavedFacts(Struct, frozen=True):
 def recheck_run(run_dir: Path, *, accept_gaps: Sequence[str] = ()) -> CheckedRun:
     """Check a saved history again, without running any user code named in its plan.
 
-    Results that only the driver can give, such as `invariants`, are copied from results.json. If
-    the plan's checkers cannot be built, there are no results, and a warning gives the reason. Each
-    checker has the default time limit.
+    The exits of nodes are judged from their saved facts. Results that only the driver can give,
+    such as `invariants`, are copied from results.json. If the plan's checkers cannot be built,
+    there are no results, and a warning gives the reason. Each checker has the default time limit.
 
     Args:
         run_dir: The directory of the saved run.
@@ -145,6 +156,8 @@ def _recheck(
         for name, saved in saved_results.items()
         if name not in checkers
     }
+    if NODE_CRASHES_CHECK in copied and (exits := load_exits(run_dir)):
+        copied = _judge_exits_again(copied, exits)
     if not saved_results:
         reason = "the run has no saved verdicts, so crashes and its end were not checked"
         unchecked_reads = run_gaps.find_unchecked_reads(run.plan, run.history)
@@ -160,6 +173,22 @@ def _recheck(
     warnings = [_describe_kept_verdict(name, fresh[name]) for name in kept]
     warnings += map(str, note_omissions(results))
     return _with_results(unchecked, results, *warnings)
+
+
+def _judge_exits_again(
+    saved: Mapping[str, CheckResult], exits: SavedExits
+) -> dict[str, CheckResult]:
+    """Return saved results with a fresh `node-crashes` check, and fresh gaps about exits."""
+    results = dict(saved)
+    crashes = results[NODE_CRASHES_CHECK] = check_exits(exits.record)
+    gaps = find_exit_gaps(exits.record) if exits.is_complete else []
+    if completeness := results.pop(COMPLETENESS_CHECK, None):
+        gaps += (gap for gap in completeness.gaps if gap.code not in EXIT_GAP_CODES)
+    is_excused_now = crashes.verdict == Verdict.VALID != saved[NODE_CRASHES_CHECK].verdict
+    if is_excused_now and not exits.is_complete:
+        reason = "the run's end was not checked, because of an exit that is allowed now"
+        gaps.append(run_gaps.make_unfinished_gap(reason))
+    return results | run_gaps.report_gaps(gaps)
 
 
 def _restore_run(run_dir: Path, run: StoredRun) -> CheckedRun:
@@ -247,7 +276,7 @@ def _select_applicable_checkers(checkers: dict[str, Checker], run: StoredRun) ->
     if (
         run.results.get("stop_reason")
         or invariant_violated
-        or verdicts.get("node-crashes") == Verdict.UNKNOWN
+        or verdicts.get(NODE_CRASHES_CHECK) == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
     for name in _OPTIONAL_CHECKS:

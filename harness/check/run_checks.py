@@ -11,6 +11,7 @@ from weaklink.checker.run import node_reports
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.checker.run.node_crashes import NODE_CRASHES_CHECK, find_exit_gaps, report_failures
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.check import run_gaps
@@ -18,11 +19,7 @@ from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.check.finished_run import FinishedRun, has_forbidden_patterns
 from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities
-from weaklink.harness.results.error_findings import (
-    error_to_finding,
-    summarize_errors,
-    violation_to_finding,
-)
+from weaklink.harness.results.error_findings import violation_to_finding
 from weaklink.harness.results.outcomes import END_OF_RUN_CHECKS, EVIDENCE_CHECK
 
 
@@ -79,7 +76,9 @@ def _select_checkers(run: FinishedRun) -> Mapping[str, Checker]:
 
 def _find_gaps(run: FinishedRun, suite: CheckSuite, performed_checks: set[str]) -> list[Gap]:
     """Return what the run should have checked, but did not."""
-    gaps = list(run_gaps.find_unchecked_reads(run.plan, run.history))
+    exits = run.driver_result.exits
+    gaps = find_exit_gaps(exits) if exits and run.is_complete else []
+    gaps += run_gaps.find_unchecked_reads(run.plan, run.history)
     if run.is_complete:
         gaps += run.driver_result.gaps
         gaps += run_gaps.find_skipped_checks(run.plan, performed_checks)
@@ -132,12 +131,5 @@ def _driver_check_results(
         if driver_result.liveness is not None:
             results["liveness"] = driver_result.liveness
         return results
-    errors = driver_result.node_failures or driver_result.infrastructure_errors
-    if not errors:
-        return {"node-crashes": CheckResult(Verdict.VALID)}
-    verdict = Verdict.INVALID if driver_result.node_failures else Verdict.UNKNOWN
-    first_by_message = {error.message: error for error in reversed(errors)}
-    findings = tuple(
-        error_to_finding(error) for error in errors if first_by_message[error.message] is error
-    )
-    return {"node-crashes": CheckResult(verdict, summarize_errors(errors), findings=findings)}
+    crashes = report_failures(driver_result.node_failures, driver_result.infrastructure_errors)
+    return {NODE_CRASHES_CHECK: crashes}

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from weaklink.checker.run.exits import judge_exit
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -19,8 +20,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build import components
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.links.tunnel_end import TunnelData, TunnelEnd
-from weaklink.harness.drivers.live.options import NetworkBackend
-from weaklink.harness.drivers.live.platforms.backend_selection import replicas_share_addresses
+from weaklink.harness.drivers.live.platforms.choice import describe_needs, explain_no_relays
 from weaklink.harness.drivers.live.programs.cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interactive.protocol import (
@@ -37,10 +37,9 @@ from weaklink.harness.interactive.protocol import (
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_protocols import node_url
-from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.kind import load_class
-from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.actions import (
     CLIENTS,
     CONNECTIONS,
@@ -79,6 +78,7 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
             frozenset(effects), frozenset({PowerFailure} if setup.disk_faults else ())
         ),
         has_unplanned_faults=True,
+        judge_exit=judge_exit,
         recovery_time=plan.final_read_delay,
         seed=plan.seed,
         concurrency=0,
@@ -93,13 +93,10 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
 
 def _can_relay_connections(plan: Plan, system: System) -> bool:
     """Return whether all connections can pass through the simulator or through TCP relays."""
-    return plan.driver is DriverMode.SIM or (
-        isinstance(system, ExternalSystem)
-        and plan.hosts in LOCAL_HOST_KINDS
-        and plan.driver_options.get("network_backend") != NetworkBackend.NFT
-        and system.capabilities.supports_relays
-        and not replicas_share_addresses(system)
-    )
+    if plan.driver is DriverMode.SIM:
+        return True
+    needs = describe_needs(system, plan.hosts, plan.driver_options)
+    return not (explain_no_relays(needs) or needs.shares_addresses)
 
 
 @contextmanager
@@ -177,7 +174,8 @@ class BaseClusterSession:
         if cluster.failed.done():
             cluster.failed.result()
         failures: list[ErrorInfo] = []
-        for errors in (self._errors, cluster.node_failures, cluster.infrastructure_errors):
+        log = cluster.failures
+        for errors in (self._errors, log.node_failures, log.infrastructure_errors):
             failures += errors
             errors.clear()
         return failures
@@ -311,10 +309,10 @@ class ClusterSession(BaseClusterSession):
         async def wait(node: NodeId) -> None:
             if self._has_faults():
                 with suppress(InfrastructureError):  # It is awaited again after the last fault.
-                    await self._cluster.wait_until_ready(node, DEGRADED_READY_TIMEOUT_S)
+                    await self._cluster.starter.wait_until_ready(node, DEGRADED_READY_TIMEOUT_S)
                     self._unready.discard(node)
             else:
                 self._unready.discard(node)
-                await self._cluster.wait_until_ready(node)
+                await self._cluster.starter.wait_until_ready(node)
 
         await asyncio.gather(*map(wait, nodes))

@@ -20,6 +20,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.node_exits import ExitJudge, ExitRecord
 from weaklink.harness.interfaces.performance import BusyTimeCounters, MessageCounters
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.state_machine import ClientStateMachine
@@ -236,6 +237,7 @@ class DriverConfig(Struct, frozen=True):
         capture_directory: Where a live run of state machines captures its steps and messages,
             without redacting them. None captures nothing.
         has_composite_ops: Whether `wrap_client` composes operations from those of the system.
+        judge_exit: Says what the exit of a node means. A driver that runs processes needs it.
     """
 
     spec: SystemSpec
@@ -262,6 +264,12 @@ class DriverConfig(Struct, frozen=True):
     may_destroy_data: bool = False
     capture_directory: Path | None = None
     has_composite_ops: bool = False
+    judge_exit: ExitJudge | None = None
+
+    @property
+    def is_sandboxed(self) -> bool:
+        """Whether a simulator runs the controller, isolates it, and handles its signals."""
+        return self.hosts == "simulated"
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""
@@ -319,6 +327,7 @@ class DriverResult(Struct, frozen=True):
         busy_times: How long the nodes were busy, if they have service times or a bandwidth.
         tail_queries: When each read completed that had to ask a chain's tail, in order.
         clock_span: When the run took place, if its nodes were processes.
+        exits: The facts from which the two kinds of failure follow, if the nodes were processes.
     """
 
     node_states: Mapping[NodeId, NodeState]
@@ -334,6 +343,7 @@ class DriverResult(Struct, frozen=True):
     busy_times: BusyTimeCounters | None = None
     clock_span: ClockSpan | None = None
     tail_queries: Sequence[Nanos] = ()
+    exits: ExitRecord | None = None
 
 
 class DriverStatus(Struct, frozen=True):

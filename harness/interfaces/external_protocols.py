@@ -95,7 +95,7 @@ class SupportsOwnHosts(Protocol):
     """A system that brings its own hosts, so that the plan's `hosts` does not apply.
 
     Attributes:
-        hosts_kind: Tells a `ClusterSelector` of the live driver which hosts these are.
+        hosts_kind: Tells the live driver's `CLUSTER_FACTORIES` which hosts these are.
     """
 
     hosts_kind: str

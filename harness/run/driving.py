@@ -36,6 +36,7 @@ from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_directory import HISTORY_FILE, RunDirectory
+from weaklink.harness.results.saved_exits import save_exits
 from weaklink.harness.run.log_monitor import LogMonitor, find_forbidden_lines
 
 
@@ -156,8 +157,12 @@ def run_and_record(
                 driver_result,
                 node_failures=(),
                 infrastructure_errors=(error, *driver_result.node_failures),
+                exits=None,  # They may be due to the disk, so they must not be judged again.
             )
-    return FinishedRun(plan, test, history, driver_result, driven.alarm, secrets)
+    run = FinishedRun(plan, test, history, driver_result, driven.alarm, secrets)
+    if run_dir and driver_result.exits:
+        save_exits(run_dir, driver_result.exits, is_complete=run.is_complete)
+    return run
 
 
 def drive_and_record(

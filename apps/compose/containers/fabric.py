@@ -5,7 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from weaklink.harness.drivers.live.links.nfqueue_shaper import nfqueue_unavailable_reason
-from weaklink.harness.drivers.live.links.nftables_fabric import NftablesFabric, ShapingSupport
+from weaklink.harness.drivers.live.links.nftables_fabric import NftablesFabric
+from weaklink.harness.drivers.live.links.shaping_support import ShapingSupport
 from weaklink.harness.drivers.live.links.tc_nft_commands import PacketMatch
 from weaklink.harness.drivers.live.platforms.host import Host, HostGroup
 from weaklink.nemesis.actions import CLIENTS, DirectedLink

@@ -22,7 +22,8 @@ from functools import partial
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.cluster.config import ApplicationConfig
+from weaklink.apps.cluster.taps import list_route_addresses
 from weaklink.apps.compose.container_spec import ContainerAddress
 from weaklink.apps.compose.containers import helper_main, nft_rules
 from weaklink.apps.compose.containers.engine import run_in_thread
@@ -38,7 +39,7 @@ from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddr
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.links.tcp_relay import Streams, TcpRelay
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
-from weaklink.harness.drivers.live.platforms.addresses import run_nft
+from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork, run_nft
 from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
@@ -110,17 +111,22 @@ class _HolderUnixTable:
         """Do nothing, because the holder closes the table after each call."""
 
 
-class ContainerNetwork(ApplicationNetwork):
-    """The addresses of containers. Nodes use their own ports, and find each other by name."""
+class ContainerNetwork(ExternalNetwork):
+    """The addresses of containers. Nodes use their own ports, and find each other by name.
 
-    _hosts: ContainerHosts
+    It has its own relays, so it is its own `NetworkTap` too.
+    """
+
+    hosts: ContainerHosts
+    can_be_bypassed = True
+    _config: ApplicationConfig
 
     def __init__(
         self, config: DriverConfig, hosts: HostGroup, nodes: Mapping[NodeId, ClusterMember]
     ) -> None:
         super().__init__(config, hosts, nodes)
-        self._link_relays = ContainerRelays(str(config.seed), self._hosts)
-        self._direct_relays = ContainerRelays(str(config.seed), self._hosts)  # Never intercepted.
+        self._link_relays = ContainerRelays(str(config.seed), self.hosts)
+        self._direct_relays = ContainerRelays(str(config.seed), self.hosts)  # Never intercepted.
         self._relays_by_port: dict[NodeId, dict[int, list[TcpRelay]]] = {}
         self._watchers: dict[NodeId, asyncio.Future[list[None]]] = {}
         self._relay_addresses = set[SocketAddress]()
@@ -143,7 +149,7 @@ class ContainerNetwork(ApplicationNetwork):
 
     async def open(self, fabric: NetworkFabric) -> None:
         """Create the relays, and keep the containers from connecting to anything else."""
-        hosts = self._hosts
+        hosts = self.hosts
         self.direct_addresses = self.addresses = {
             node: self._relay_to(node, node) for node in self._nodes
         }
@@ -184,33 +190,33 @@ class ContainerNetwork(ApplicationNetwork):
     def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor:
         nodes = [
             MonitoredNode(services.get(node, node), host, _HolderUnixTable(host))
-            for node, host in self._hosts.containers.items()
+            for node, host in self.hosts.containers.items()
             if node != CLIENTS
         ]
         return BypassMonitor(nodes, relay_mark=nft_rules.RELAY_MARK)
 
     def list_host_names(self, node: NodeId) -> list[str]:
-        return [*super().list_host_names(node), *self._hosts.model.identities[node].aliases]
+        return [*list_route_addresses(self, node), *self.hosts.model.identities[node].aliases]
 
     def _relay_to(self, source: NodeId, node: NodeId) -> NodeAddress:
         ports = {
             name: self._create_relay(source, node, port)[1]
-            for name, port in self._hosts.model.ports[node].items()
+            for name, port in self.hosts.model.ports[node].items()
         }
         uses_https = self._uses_https(node)
-        if node not in self._hosts.model.containers:
+        if node not in self.hosts.model.containers:
             return NodeAddress(node, LOOPBACK, ports, uses_https=uses_https)
-        prefix = self._hosts.project.get_exec_prefix(node)
+        prefix = self.hosts.project.get_exec_prefix(node)
         return ContainerAddress(node, LOOPBACK, ports, uses_https=uses_https, exec_prefix=prefix)
 
     def _list_intercepted(self, source: NodeId) -> list[str]:
         if not self._config.intercepts_requests or source == CLIENTS:
             return []
-        return [host.address for node, host in self._hosts.by_node.items() if node != source]
+        return [host.address for node, host in self.hosts.by_node.items() if node != source]
 
     async def list_open_ports(self, node: NodeId) -> set[int]:
         """Return the TCP ports at which other containers can reach a node's programs."""
-        holder = self._hosts.containers[node].holder
+        holder = self.hosts.containers[node].holder
         sockets = await run_in_thread(holder.call, helper_main.list_sockets)
         return {
             port
@@ -235,17 +241,17 @@ class ContainerNetwork(ApplicationNetwork):
                     self._update_relays(node, ports)
             for source, redirects in list(self._pending_redirects.items()):
                 script = nft_rules.format_redirects(redirects)
-                await run_nft(self._hosts.containers[source], loopback_nat.UPDATE_COMMAND, script)
+                await run_nft(self.hosts.containers[source], loopback_nat.UPDATE_COMMAND, script)
                 del self._pending_redirects[source]
 
     def _update_relays(self, node: NodeId, open_ports: set[int]) -> None:
         known = self._relays_by_port.setdefault(node, {})
         for port in open_ports - known.keys():
-            target = self._hosts.by_node[node].address, port
+            target = self.hosts.by_node[node].address, port
             for source in self._nodes.keys() - {node}:
                 address = self._create_relay(source, node, port)
                 self._pending_redirects.setdefault(source, {})[target] = address
-        for port in known.keys() - self._hosts.model.ports[node].values():
+        for port in known.keys() - self.hosts.model.ports[node].values():
             for relay in known[port]:
                 if port in open_ports:
                     relay.listen(())
@@ -264,8 +270,8 @@ class ContainerNetwork(ApplicationNetwork):
         if not self._config.intercepts_requests or source == CLIENTS:
             return {}
         return {
-            (self._hosts.by_node[node].address, port): self._create_relay(source, node, port)
-            for node, ports in self._hosts.model.ports.items()
+            (self.hosts.by_node[node].address, port): self._create_relay(source, node, port)
+            for node, ports in self.hosts.model.ports.items()
             if node != source
             for port in ports.values()
         }
@@ -281,7 +287,7 @@ class ContainerNetwork(ApplicationNetwork):
             address = LOOPBACK
             relay = relays.add_relay(link, port, address, peer_identity.bind_shared_socket)
         else:
-            holder = self._hosts.containers[source].holder
+            holder = self.hosts.containers[source].holder
             address = holder.address
             relay = relays.add_relay(link, port, address, holder.sockets.bind)
         self._relays_by_port.setdefault(node, {}).setdefault(port, []).append(relay)
@@ -296,7 +302,7 @@ class ContainerNetwork(ApplicationNetwork):
             self._watchers[node] = asyncio.gather(*map(partial(self._watch_port, node), ports))
 
     async def _watch_port(self, node: NodeId, port: int) -> None:
-        host = self._hosts.containers[node]
+        host = self.hosts.containers[node]
         (interval_s, max_interval_s) = PROBE_INTERVAL_RANGE_S
         while True:
             with suppress(OSError), await connect_from(host, (host.address, port)):
@@ -316,7 +322,7 @@ class ContainerNetwork(ApplicationNetwork):
 
     async def has_connected(self, member: ClusterMember) -> bool:
         """Return whether a node has a TCP connection."""
-        holder = self._hosts.containers[member.name].holder
+        holder = self.hosts.containers[member.name].holder
         return bool((await run_in_thread(holder.call, helper_main.list_sockets))["has_connection"])
 
     async def describe_port_conflict(self, member: ClusterMember) -> str:
@@ -325,8 +331,8 @@ class ContainerNetwork(ApplicationNetwork):
 
     async def describe_wrong_port(self, member: ClusterMember) -> str:
         """Return why a node's client port cannot be reached, or "" if it can."""
-        host = self._hosts.containers[member.name]
-        port = self._hosts.model.ports[member.name]["client"]
+        host = self.hosts.containers[member.name]
+        port = self.hosts.model.ports[member.name]["client"]
         with suppress(OSError), await connect_from(host, (host.address, port)):
             return ""
 
@@ -349,9 +355,9 @@ class ContainerNetwork(ApplicationNetwork):
 
     def bind_in_node(self, node: NodeId, port_name: str) -> socket.socket:
         """Return a socket that is bound to a stub's port in its holder."""
-        port = self._hosts.model.ports[node][port_name]
+        port = self.hosts.model.ports[node][port_name]
         try:
-            return self._hosts.containers[node].holder.sockets.bind(("", port))
+            return self.hosts.containers[node].holder.sockets.bind(("", port))
         except OSError as error:
             message = f"cannot listen on port {port} for node {node}: {error}"
             raise InfrastructureError(
@@ -360,6 +366,6 @@ class ContainerNetwork(ApplicationNetwork):
 
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
         """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
-        hosts = self._hosts.containers.items()
+        hosts = self.hosts.containers.items()
         peer = self._link_relays.find_real_peer(peer)
         return next((name for name, host in hosts if host.address == peer[0]), None)

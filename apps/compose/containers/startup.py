@@ -11,32 +11,34 @@ from itertools import count
 
 from weaklink.apps.compose.container_spec import RestartLimits, StartCondition, SupportsContainers
 from weaklink.apps.compose.containers.network import ContainerNetwork
+from weaklink.checker.run.exits import ONESHOT_HINT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import RESTART_DELAY_S
-from weaklink.harness.drivers.live.platforms.host import Host
+from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.drivers.live.programs.startup import StartupSequence
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import CLIENTS
 
 # Compose does not wait for `service_started`. A start-up race is not what a test should find, so
 # Weaklink waits, but not for long: the dependency may need the node that is waiting.
 STARTED_GRACE_S = 15.0
 MAX_UNEXPLAINED_EXITS = 3
-ONESHOT_HINT = "If it is a job that runs once, set `oneshot: true` for it in the plan's `services`"
 
 
 class ContainerStartup(StartupSequence):
     """Starts each node, job and setup task as soon as its dependencies allow."""
 
+    handles_exits = True
     _network: ContainerNetwork
 
-    async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
+    async def run(self, nodes: Mapping[NodeId, ClusterMember], hosts: HostGroup) -> None:
         """Start everything, and wait until it is ready. Raises InfrastructureError."""
         assert isinstance(self._system, SupportsContainers)
         self._project = self._system.container_project
         self._nodes = nodes
-        self._job_host = job_host
+        self._job_host = self._network.hosts.containers[CLIENTS]
         self._started = defaultdict[str, asyncio.Event](asyncio.Event)
         self._ready = defaultdict[str, asyncio.Event](asyncio.Event)
         self._first_attempts: set[str] = set()  # What is starting, and has not exited yet.

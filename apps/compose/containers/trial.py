@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 
-from weaklink.apps.compose.containers.cluster import ContainerCluster
+from weaklink.apps.cluster.application import ApplicationCluster
+from weaklink.apps.cluster.config import extend_config
 from weaklink.apps.compose.containers.engine import run_in_thread
 from weaklink.apps.compose.containers.handshakes import fetch_status
+from weaklink.apps.compose.containers.network import ContainerNetwork
+from weaklink.apps.compose.containers.platform import create_container_platform
 from weaklink.apps.compose.containers.processes import ContainerProcess
 from weaklink.apps.compose.containers.startup import ContainerStartup, get_exit_status
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
-from weaklink.harness.drivers.live.platforms.host import Host
+from weaklink.harness.drivers.live.platforms.host import HostGroup
+from weaklink.harness.drivers.live.platforms.placement import RunSetup
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.node_exits import ExitResult, ExitVerdict, NodeExit
 
 POLL_INTERVAL_S = 0.25
 IDLE_TIME_S = 4.0  # A container has finished starting once it has been idle for this long.
@@ -28,10 +35,10 @@ GATEWAY_ERRORS = (502, 503, 504)
 class TrialStartup(ContainerStartup):
     """Waits until each container has exited with status 0, opened its ports, or become idle."""
 
-    async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
+    async def run(self, nodes: Mapping[NodeId, ClusterMember], hosts: HostGroup) -> None:
         """Start everything, and then wait for what needed a service that started later."""
         self._is_final = False
-        await super().run(nodes, job_host)
+        await super().run(nodes, hosts)
         self._is_final = True
         await asyncio.gather(
             *(
@@ -108,10 +115,25 @@ class TrialStartup(ContainerStartup):
                 since = time.monotonic()
 
 
-class TrialCluster(ContainerCluster):
-    """A cluster that is only inspected. After `open`, the nodes that are down were jobs."""
+def _ignore_exit(exit: NodeExit, earlier: Sequence[ExitVerdict]) -> ExitVerdict:
+    """Allow any exit, which a handshake may have caused. A trial has no verdict."""
+    return ExitVerdict(exit=exit, rule="trial", result=ExitResult.ALLOWED)
 
-    _startup_class = TrialStartup
+
+class ProjectTrial:
+    """A cluster that is only inspected. Once it is open, the nodes that are down were jobs.
+
+    Create it inside the event loop.
+    """
+
+    def __init__(self, config: DriverConfig, directory: Path) -> None:
+        setup = RunSetup(extend_config(config, judge_exit=_ignore_exit), directory)
+        platform = create_container_platform(setup, TrialStartup)
+        assert isinstance(platform.core.addresses, ContainerNetwork)
+        self.cluster = ApplicationCluster(setup, platform)
+        self.system = self.cluster.system
+        self.network = platform.core.addresses
+        self._nodes = platform.core.placement.nodes
 
     def is_running(self, node: NodeId) -> bool:
         return self._nodes[node].is_active()
@@ -136,12 +158,9 @@ class TrialCluster(ContainerCluster):
             await asyncio.sleep(POLL_INTERVAL_S)
         raise await member.make_error(ErrorCode.NODE_START_FAILED, "is the entry, but has exited")
 
-    async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
-        """Ignore the exit, which a handshake may have caused."""
-
     async def read_environment(self, node: NodeId) -> dict[str, str]:
         """Return the variables of a node's container, including those that its image sets."""
-        project = self.hosts.project
+        project = self.network.hosts.project
         details = await run_in_thread(project.api.inspect_container, project.containers[node])
         assignments = (entry.partition("=") for entry in details["Config"].get("Env") or ())
         return {name: value for name, _, value in assignments}

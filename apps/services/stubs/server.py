@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.cluster.taps import NetworkTap
 from weaklink.apps.codes import AppGapCode
 from weaklink.apps.intercept.server_context import create_server_context
 from weaklink.apps.services.stubs.calls import (
@@ -67,8 +67,8 @@ class StubServers:
         certificate: What the stubs with TLS present. Set it before they start.
     """
 
-    def __init__(self, network: ApplicationNetwork, triggers: TriggerSet) -> None:
-        self._network = network
+    def __init__(self, tap: NetworkTap, triggers: TriggerSet) -> None:
+        self._tap = tap
         self._triggers = triggers
         self._stubs: dict[NodeId, SupportsStubCalls] = {}
         self._members: dict[NodeId, ClusterMember] = {}
@@ -108,7 +108,7 @@ class StubServers:
         server = StubServer()
         self._servers.append(server)
         for port_name, mode in stub.port_tls.items():
-            listener = self._network.bind_in_node(member.name, port_name)
+            listener = self._tap.bind_in_node(member.name, port_name)
             await server.open(listener, partial(self._serve, member, tls, mode))
         member.attach(server)
         return server
@@ -123,7 +123,7 @@ class StubServers:
         stub = self._stubs[member.name]
 
         def find_caller() -> NodeId | None:
-            return self._network.identify_peer(connection.peer) if connection.peer else None
+            return self._tap.identify_peer(connection.peer) if connection.peer else None
 
         def respond(request: StubRequest) -> StubResponse:
             call, response = stub.respond(replace(request, caller=find_caller()))

@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from weaklink.apps.cluster.network import ApplicationNetwork
+from weaklink.apps.cluster.config import ApplicationConfig
+from weaklink.apps.cluster.taps import RelayTap
 from weaklink.apps.intercept.interception import RequestInterception
 from weaklink.apps.intercept.request_faults import InterceptionReport
 from weaklink.apps.intercept.steps import RequestRule, StepEvent
@@ -20,20 +21,17 @@ from weaklink.apps.simulation.backend.hosts import call_simulator
 from weaklink.harness.drivers.live.links.connections import SocketAddress
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
+from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import CLIENTS, DropLinks, ShapeLinks
 
 
-class SimulatedNetwork(ApplicationNetwork):
+class SimulatedNetwork(ExternalNetwork):
     """Routes each port of 127.0.0.1, from any simulated host, to the node that owns it."""
 
     shares_localhost = True
-    can_be_bypassed = False
-
-    @property
-    def interception(self) -> RequestInterception:
-        return SimulatedInterception()
+    _config: ApplicationConfig
 
     async def open(self, fabric: NetworkFabric) -> None:
         await super().open(fabric)
@@ -49,13 +47,23 @@ class SimulatedNetwork(ApplicationNetwork):
     async def has_connected(self, member: ClusterMember) -> bool:
         return bool(call_simulator("has connected", member.name))
 
+
+class SimulatedTap(RelayTap):
+    """The tap of the simulator, which sees every connection."""
+
+    can_be_bypassed = False
+
+    @property
+    def interception(self) -> RequestInterception:
+        return SimulatedInterception()
+
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
         owner: NodeId | None = call_simulator("port owner", peer[1])
         return owner
 
     def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
         # The controller's sockets that bind this port then listen on the node's machine.
-        call_simulator("lend port", node, self.addresses[node].ports["client"])
+        call_simulator("lend port", node, self._network.addresses[node].ports["client"])
         return super()._create_stub_socket(node)
 
 

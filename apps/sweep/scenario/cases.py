@@ -168,7 +168,7 @@ class CaseRunner:
     ) -> CaseRecord:
         """Inject the faults, watch the request's effects, and then check the recovery."""
         watcher = self._watcher
-        crashes = watcher.cluster.count_crashes()
+        crashes = watcher.cluster.starter.restarter.count_crashes()
         if case.kind is CaseKind.DOUBLE_SUBMIT:
             result, reply = await self._submit_twice(request)
         else:
@@ -184,7 +184,7 @@ class CaseRunner:
             await watcher.poller.wait_until_holding()
             result = await self._watch_attempt(result, request, reply, watch, hold)
 
-        self._restarted.update(watcher.cluster.count_crashes() - crashes)
+        self._restarted.update(watcher.cluster.starter.restarter.count_crashes() - crashes)
         result = replace(result, restarted=tuple(sorted(self._restarted)))
         if not is_comparable(self._profile.reference, watch.effects):
             return replace(result, problem="too many rows changed to find those of the request")
@@ -227,7 +227,7 @@ class CaseRunner:
         return result
 
     async def _submit_twice(self, request: HeldRequest) -> tuple[CaseRecord, ClientReply]:
-        self._watcher.cluster.network.interception.hold_writes()
+        self._watcher.cluster.tap.interception.hold_writes()
         first, second = await asyncio.gather(
             await_reply(request.retry()), await_reply(request.retry())
         )
@@ -312,7 +312,7 @@ class CaseRunner:
                 # A node that stays down is the system's failure, which the retry will show.
                 results[index] = replace(results[index], applied=True)
                 with suppress(InfrastructureError):
-                    await self._watcher.cluster.wait_until_ready(action.node)
+                    await self._watcher.cluster.starter.wait_until_ready(action.node)
         return results
 
     async def _watch_attempt(

@@ -90,7 +90,7 @@ class CommandScenario:
         variables = _make_url_variables(self._system, urls, addresses)
         if self._cluster.stubs.certificate:
             trusted = Path(child_environment()["TMPDIR"], ".command-trust")
-            self._cluster.authority.export(trusted)
+            self._cluster.certificates.authority.export(trusted)
             variables = add_trust_variables(variables, str(trusted))
             urls[CA_FILE_PLACEHOLDER] = str(trusted / CA_FILE)
         argv = tuple(_fill_known(str(argument), urls) for argument in self._options.command)

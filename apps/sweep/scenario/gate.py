@@ -119,7 +119,9 @@ class RequestGate:
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
-        return create_server_context(self._cluster.authority.issue(["localhost", LOOPBACK]))
+        return create_server_context(
+            self._cluster.certificates.authority.issue(["localhost", LOOPBACK])
+        )
 
     async def disconnect(self) -> None:
         """Reset all connections, and discard their requests."""

@@ -117,7 +117,7 @@ class ScriptProber:
         watcher = self._watcher
         start = watcher.now()
         failed: list[RequestObservation] = []
-        required = _POOL_PROBES if watcher.cluster.broken_connections else 1
+        required = _POOL_PROBES if watcher.cluster.steps.broken_connections else 1
         successes = 0
         while successes < required:
             elapsed = watcher.now() - start

@@ -246,7 +246,7 @@ class ScenarioRecorder:
             return False
         try:
             async with self._lock:
-                await self._watcher.cluster.save_checkpoint(name)
+                await self._watcher.cluster.checkpoints.save(name)
         except CheckpointError as error:
             self._checkpoint_problem = str(error)
         return not self._checkpoint_problem
@@ -296,7 +296,7 @@ class ScenarioRecorder:
             self._take_steps()
 
     def _take_steps(self) -> None:
-        events = self._watcher.cluster.network.interception.take_trace()
+        events = self._watcher.cluster.tap.interception.take_trace()
         self._events += events[: _MAX_EVENTS - len(self._events)]
         for event in events:
             self._period.steps.setdefault(get_step_key(event), event)

@@ -45,7 +45,7 @@ class ArmedStepFault:
         self._is_ending = asyncio.Event()
         self._results: list[ActionResult] = []
         self._task: asyncio.Task[None] | None = None
-        cluster.add_step_fault(fault, self._on_reached)
+        cluster.steps.add_step_fault(fault, self._on_reached)
 
     async def end(self) -> list[ActionResult]:
         """Heal the fault, or stop waiting for its step. Return the results of all its actions."""

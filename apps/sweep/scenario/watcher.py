@@ -171,7 +171,7 @@ class ClusterWatcher:
             try:
                 self.latest = await self.observer.take_snapshot()
             except StoreUnavailableError:
-                if self.now() > deadline or self.cluster.node_failures:
+                if self.now() > deadline or self.cluster.failures.node_failures:
                     raise
                 await asyncio.sleep(_STORE_RETRY_INTERVAL_S)
             else:
@@ -180,7 +180,7 @@ class ClusterWatcher:
     async def start_watch(self) -> EffectWatch:
         """Begin to collect effects and steps."""
         await self.take_snapshot()
-        self.cluster.network.interception.take_trace()
+        self.cluster.tap.interception.take_trace()
         return EffectWatch(self)
 
 
@@ -225,7 +225,7 @@ class EffectWatch:
         while True:
             now = watcher.now()
             after = await watcher.take_snapshot()
-            self.trace.extend(watcher.cluster.network.interception.take_trace())
+            self.trace.extend(watcher.cluster.tap.interception.take_trace())
             changes = watcher.observer.compare(self._before, after)
             messages = count_messages(self.trace.events, set(watcher.facts.outgoing))
             self.effects = merge_changes([*changes, *messages])

@@ -1,9 +1,9 @@
 """The live driver, which runs each node as a process with real sockets, files and signals.
 
 `driver.py` executes the interpreter's commands. It sends operations to `client_pool.py`, and the
-nemesis's actions to a cluster.
+nemesis's actions to the cluster that `cluster_factory.py` creates.
 
-- `nodes/` has what all clusters share: their members, and the lifecycle of the processes.
+- `nodes/` has what all clusters share: the lifecycle of processes, and the record of their exits.
 - `state_machines/` and `programs/` have the cluster for each kind of system.
 - `platforms/` says where nodes run, and which addresses they have there.
 - `links/`, `disks/` and `clocks/` have the back ends that inject each kind of fault.

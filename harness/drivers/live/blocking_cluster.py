@@ -17,7 +17,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.processes.child_runtime import (
     ensure_run_directory,
@@ -151,7 +150,7 @@ class BlockingCluster:
                 ensure_run_directory(self._config.directory) as directory,
                 temporary_event_loop() as loop,
             ):
-                if not select_cluster_class(self._config).is_sandboxed:
+                if not self._config.is_sandboxed:
                     unshare.isolate_ipc(directory)
                 self._loop = loop
                 self._task = loop.create_task(self._run_cluster(directory))
@@ -180,8 +179,8 @@ class BlockingCluster:
             while True:
                 await asyncio.sleep(0.1)
                 for errors in (
-                    environment.cluster.node_failures,
-                    environment.cluster.infrastructure_errors,
+                    environment.cluster.failures.node_failures,
+                    environment.cluster.failures.infrastructure_errors,
                 ):
                     while errors:
                         self._on_error(errors.pop(0))

@@ -15,14 +15,16 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import ControllerClock
-from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
+from weaklink.harness.drivers.live.cluster_factory import create_cluster
 from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.platforms.placement import RunSetup
 from weaklink.harness.drivers.live.processes.child_runtime import await_shielded
 from weaklink.harness.drivers.live.programs.stdio_cluster import StdioCluster
 from weaklink.harness.drivers.live.state_machines.cluster import StateMachineCluster
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.node_exits import ExitResult
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import (
     CLIENTS,
@@ -69,7 +71,7 @@ class LiveEnvironment:
         self.options = config.driver_options(LiveOptions)
         self.options.check_port_range(len(all_node_ids(config.system)))
         self.clock = ControllerClock()
-        self.cluster = select_cluster_class(config)(config, directory, self.options)
+        self.cluster = create_cluster(RunSetup(config, directory))
         self._external_cluster: ExternalCluster | None = None
         if isinstance(config.system, ExternalSystem):
             self._external_cluster = cast("ExternalCluster", self.cluster)
@@ -165,14 +167,14 @@ class LiveEnvironment:
         except TimeoutError:
             return ActionResult(False, "the host did not confirm the action in time")
         except InfrastructureError as error:
-            if isinstance(action, StartNode) and cluster.has_disabling_disk_fault(action.node):
-                return ActionResult(False, str(error), {"refused": 1})
             if isinstance(action, StartNode):
-                await cluster.record_node_failure(action.node, error)
+                verdict = await cluster.report_failed_start(action.node, error)
+                if verdict.result is ExitResult.REFUSED:
+                    return ActionResult(False, str(error), {"refused": 1})
             elif isinstance(action, ClockAction):  # The node did not report its clock.
-                cluster.node_failures.append(error.info)
+                cluster.failures.add_node_failure(error.info)
             elif not isinstance(action, Backup):  # A failed backup has changed nothing.
-                cluster.infrastructure_errors.append(
+                cluster.failures.add_infrastructure_error(
                     error.info.with_context("a fault could not be applied")
                 )
             return ActionResult(False, str(error))
@@ -183,7 +185,7 @@ class LiveEnvironment:
     async def finish_start(self, action: StartNode) -> None:
         """Wait for a program whose start returned with `is_starting`."""
         assert self._external_cluster
-        await self._external_cluster.finish_start(action)
+        await self._external_cluster.starter.finish_start(action)
 
     async def _apply_action(self, action: Action) -> ActionResult:
         """Apply a nemesis action. If it starts a node, also wait for the clients to reconnect."""

@@ -20,7 +20,6 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.cluster_selection import select_cluster_class
 from weaklink.harness.drivers.live.cpu_load import CpuLoadMeter
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.processes.child_runtime import (
@@ -95,9 +94,8 @@ class LiveDriver:
             len(all_node_ids(config.system)) * OPEN_FILES_PER_NODE + BASE_OPEN_FILES
         )
         with ensure_run_directory(config.directory) as directory, temporary_event_loop() as loop:
-            is_sandboxed = select_cluster_class(config).is_sandboxed
             run = self._select_run_class(config)(config, interpreter, on_status, directory)
-            return _run_in_thread(loop, run, None if is_sandboxed else directory)
+            return _run_in_thread(loop, run, None if config.is_sandboxed else directory)
 
     def _select_run_class(self, config: DriverConfig) -> type[LiveRun]:
         return TracingRun if config.traces_requests else LiveRun
@@ -164,18 +162,20 @@ class LiveRun:
             await cluster.wait_for_exit_reports()
             await cluster.sync_remote_logs()
             self._report_status()
-            errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
+            failures = cluster.failures
             result = DriverResult(
                 node_states,
                 None,
                 metrics,
-                *errors,
+                tuple(failures.node_failures),
+                tuple(failures.infrastructure_errors),
+                exits=cluster.collect_exit_record(),
                 notes=await cluster.collect_notes(),
                 gaps=(*cluster.find_gaps(), *adapter_tasks.find_gaps()),
                 clock_span=clock_span,
                 tail_queries=environment.clients.tail_queries,
             )
-            await cluster.dump_hung_nodes(cluster.node_failures)
+            await cluster.dump_hung_nodes(failures.node_failures)
             return result
         except InfrastructureError as error:
             await cluster.dump_hung_nodes([error.info])
@@ -254,7 +254,7 @@ class LiveRun:
     def _report_status(self) -> None:
         cluster = self._cluster
         self._on_status(
-            DriverStatus(self._clock.now(), cluster.view(), bool(cluster.node_failures))
+            DriverStatus(self._clock.now(), cluster.view(), bool(cluster.failures.node_failures))
         )
 
     def _execute_commands(self, commands: Sequence[DriverCommand]) -> None:

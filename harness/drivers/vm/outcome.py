@@ -15,6 +15,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.interfaces.driver import ClockSpan, DriverResult
+from weaklink.harness.interfaces.node_exits import ExitRecord
 
 
 class LiveDriverResult(Struct, frozen=True):
@@ -28,6 +29,7 @@ class LiveDriverResult(Struct, frozen=True):
     gaps: Sequence[Gap]
     clock_span: ClockSpan | None
     tail_queries: Sequence[Nanos]
+    exits: ExitRecord | None = None  # The guest of an older bundle does not send it.
 
     @classmethod
     def from_driver_result(cls, result: DriverResult) -> LiveDriverResult:

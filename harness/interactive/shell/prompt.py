@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.run.exits import judge_exit
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.install_hints import require_ssh_libraries
@@ -17,6 +18,11 @@ from weaklink.harness.base.log import redacting
 from weaklink.harness.build import components, plan_loader
 from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.platforms.choice import (
+    HostProbes,
+    describe_needs,
+    explain_no_partitions,
+)
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.platforms.namespaces.hosts import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
@@ -100,11 +106,10 @@ def run_shell(
         require_ssh_libraries()
 
     terminal = open_terminal(parser.command_names(command_set))
-    no_partition_reason = (
-        ""
-        if target.hosts != "local" or system.capabilities.supports_relays
-        else loopback_nat_unavailable_reason()
-    )
+    no_partition_reason = ""
+    if target.hosts == "local":
+        needs = describe_needs(system, target.hosts, target.driver_options)
+        no_partition_reason = explain_no_partitions(needs, _probe_isolation)
     shell = InteractiveShell(target.name, command_set, system, terminal, no_partition_reason)
 
     config = DriverConfig(
@@ -118,6 +123,7 @@ def run_shell(
         pipeline=THREADS_PER_CLIENT,
         hosts=target.hosts,
         options=target.driver_options,
+        judge_exit=judge_exit,
     )
     with (
         redacting(target.redact),
@@ -188,6 +194,11 @@ def _target_from_name(
     return _ShellTarget(
         name, spec, tuple(str(parse_ssh_target(host.strip())) for host in hosts.split(","))
     )
+
+
+def _probe_isolation() -> HostProbes:
+    reason = loopback_nat_unavailable_reason()
+    return HostProbes(no_isolation=reason, no_nft=reason)
 
 
 class InteractiveShell:

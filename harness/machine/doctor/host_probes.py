@@ -23,6 +23,11 @@ from weaklink.harness.drivers.live.platforms.capability_probe import (
     probe_host,
     search_path,
 )
+from weaklink.harness.drivers.live.platforms.choice import (
+    HostProbes,
+    PlatformNeeds,
+    explain_no_partitions,
+)
 from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
 from weaklink.harness.drivers.live.processes.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
@@ -68,14 +73,11 @@ def examine_host(host: str, ssh_options: SshOptions) -> HostReport:
     return HostReport(host, features, probes)
 
 
-def explain_unavailable_fault(name: str, *, has_relays: bool) -> str:
-    """Return why this machine cannot inject a fault into a program, or "" if it can.
-
-    `has_relays` says whether the program's traffic can pass through the harness.
-    """
+def explain_unavailable_fault(name: str, platform: PlatformNeeds) -> str:
+    """Return why this machine cannot inject a fault into the programs of a plan, or ""."""
     needs = get_fault_type(name).needs
-    if HostNeed.LINK_CONTROL in needs and not has_relays:
-        return _explain_missing("networks-as-local") or _explain_missing("nft")
+    if HostNeed.LINK_CONTROL in needs:
+        return explain_no_partitions(platform, _probe_links)
     if HostNeed.CLOCK_SHIMS in needs:
         return _explain_missing("shims")
     if HostNeed.FUSE in needs:
@@ -85,19 +87,32 @@ def explain_unavailable_fault(name: str, *, has_relays: bool) -> str:
     return ""
 
 
-def explain_unavailable_guest_fault(name: str, *, has_relays: bool) -> str:
+def explain_unavailable_guest_fault(name: str, platform: PlatformNeeds) -> str:
     """Work like `explain_unavailable_fault`, but for the driver `vm`.
 
     The guest has its own kernel and its own root user, so only this machine's programs matter.
     """
     needs = get_fault_type(name).needs
-    if HostNeed.LINK_CONTROL in needs and not has_relays:
-        return "" if shutil.which("nft", path=search_path()) else "nft is not installed"
+    if HostNeed.LINK_CONTROL in needs:
+        return explain_no_partitions(platform, _probe_guest_links)
     if HostNeed.CLOCK_SHIMS in needs:
         return _explain_missing("shims")
     if HostNeed.FUSE in needs:
         return _explain_unbuilt_fuse()
     return ""
+
+
+@cache
+def _probe_links() -> HostProbes:
+    is_isolated, no_isolation = probe_feature("networks-as-local")
+    if not is_isolated:
+        return HostProbes(no_isolation=no_isolation, no_nft=no_isolation)
+    return HostProbes(no_nft=_explain_missing("nft"))
+
+
+def _probe_guest_links() -> HostProbes:
+    reason = "" if shutil.which("nft", path=search_path()) else "nft is not installed"
+    return HostProbes(no_isolation=reason, no_nft=reason)
 
 
 def find_server_version(programs: Iterable[str]) -> str:

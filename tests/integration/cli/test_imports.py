@@ -43,7 +43,7 @@ APPLICATION_MODULES = (
     "harness.drivers.live.programs.cluster*",
     "harness.drivers.live.programs.launcher",
     "harness.drivers.live.programs.probes",
-    "harness.drivers.live.programs.startup",
+    "harness.drivers.live.programs.start*",
     "harness.drivers.live.links.*relay*",
     "nemesis.faults.connection_reset",
     "systems.databases*",

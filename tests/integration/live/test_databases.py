@@ -23,10 +23,10 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import find_plan_errors
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.drivers.live.nodes.cluster import LiveCluster
-from weaklink.harness.drivers.live.platforms import backend_selection
+from weaklink.harness.drivers.live.platforms import placement
 from weaklink.harness.drivers.live.platforms.local import addresses as local_network
 from weaklink.harness.drivers.live.platforms.port_reservation import PortReservation
-from weaklink.harness.drivers.live.programs import cluster as external_cluster
+from weaklink.harness.drivers.live.programs import state_reader
 from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures
 from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.interfaces.driver_kind import DriverMode
@@ -283,9 +283,7 @@ def test_database_cannot_be_simulated() -> None:
 def test_database_partition_requires_network_namespaces(
     tiny_plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        backend_selection, "loopback_nat_unavailable_reason", lambda: "the kernel says no"
-    )
+    monkeypatch.setattr(placement, "loopback_nat_unavailable_reason", lambda: "the kernel says no")
     partition_plan = replace_fields(
         tiny_plan, nodes=2, nemesis=(ComponentSpec("partition", {"at": "0s", "duration": "1s"}),)
     )
@@ -425,7 +423,7 @@ def test_exceptions_of_optional_methods_are_reported(
         raise ZeroDivisionError
 
     patch_adapter(monkeypatch, role=role, dump=dump)
-    monkeypatch.setattr(external_cluster, "FINAL_DUMP_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(state_reader, "FINAL_DUMP_TIMEOUT_S", 0.5)
     plan = replace_fields(tiny_plan, nemesis=(), time_limit=SECOND // 2)
     outcome = run_plan(plan, RunOptions(results_dir=tmp_path, retention=Retention.NONE))
     role_note, dump_note = (

@@ -23,7 +23,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.platforms import backend_selection
+from weaklink.harness.drivers.live.platforms import placement
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.nemesis.actions import DropLinks, HealLinks, KillNode, StartNode
@@ -328,9 +328,7 @@ def test_restart_waiting_for_peers_does_not_block_other_faults(tmp_path: Path) -
 def test_run_without_network_isolation_has_a_note(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        backend_selection, "loopback_nat_unavailable_reason", lambda: "the kernel says no"
-    )
+    monkeypatch.setattr(placement, "loopback_nat_unavailable_reason", lambda: "the kernel says no")
 
     def scenario() -> Any:
         yield WaitFor(0)

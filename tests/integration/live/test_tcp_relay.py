@@ -18,7 +18,8 @@ from tests.support.builders.programs import make_program
 from tests.support.conformance.scenario import InjectActions, RunOp, run_scenario
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.links import peer_identity
-from weaklink.harness.drivers.live.links.nftables_fabric import NftablesFabric, ShapingSupport
+from weaklink.harness.drivers.live.links.nftables_fabric import NftablesFabric
+from weaklink.harness.drivers.live.links.shaping_support import ShapingSupport
 from weaklink.harness.drivers.live.links.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.interfaces.node_address import NodeAddress

@@ -94,13 +94,13 @@ class LogShipping(ExternalSystem):
         (
             "append",
             "unreadable",
-            "programs.cluster.FINAL_DUMP_TIMEOUT_S",
+            "programs.state_reader.FINAL_DUMP_TIMEOUT_S",
             {"replica-state-missing"},
         ),
         (
             "append",
             "unreadable-behind-router",
-            "programs.cluster.FINAL_DUMP_TIMEOUT_S",
+            "programs.state_reader.FINAL_DUMP_TIMEOUT_S",
             {"check-skipped"},
         ),
     ],

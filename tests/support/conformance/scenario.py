@@ -23,6 +23,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct, structs
 
+from weaklink.checker.run.exits import judge_exit
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
 from weaklink.harness.interfaces.driver import (
@@ -283,6 +284,7 @@ def run_scenario(
         pipeline,
         costs,
         hosts,
+        judge_exit=judge_exit,
     )
     result = ScenarioResult(
         interpreter.ops, driver.drive(config, interpreter, lambda status: None), directory

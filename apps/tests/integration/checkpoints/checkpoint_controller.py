@@ -30,7 +30,7 @@ class Controller:
 
     async def save(self, name: str) -> str:
         try:
-            await self._cluster.save_checkpoint(name)
+            await self._cluster.checkpoints.save(name)
         except CheckpointError as error:
             return str(error)
         return "saved"

@@ -15,8 +15,9 @@ from contextlib import closing
 from pathlib import Path
 
 from weaklink.apps.checkpoints.store import CheckpointStore
+from weaklink.apps.cluster.application import ApplicationCluster
 from weaklink.apps.cluster.config import extend_config
-from weaklink.apps.compose.containers.cluster import ContainerCluster
+from weaklink.apps.compose.containers.hosts import ContainerHosts
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.interactive.protocol import ClusterSetup
@@ -30,11 +31,12 @@ def run_steps(store: Path, checkpoint: str, steps: list[str]) -> None:
     config = extend_config(config, checkpoint_store=store, restored_checkpoint=checkpoint)
     with BlockingCluster(config, lambda op: None, print) as running:
         cluster = running.environment.cluster
-        assert isinstance(cluster, ContainerCluster)
+        assert isinstance(cluster, ApplicationCluster)
+        assert isinstance(cluster.hosts, ContainerHosts)
         for step in steps:
             target, _, argument = step.partition(" ")
             if target == "save":
-                running.run_coroutine(cluster.save_checkpoint(argument))
+                running.run_coroutine(cluster.checkpoints.save(argument))
             else:
                 prefix = cluster.hosts.project.get_exec_prefix(target)
                 subprocess.run([*prefix, "sh", "-ec", argument], check=True)

@@ -22,12 +22,12 @@ from pathlib import Path
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.clocks import clocks_and_timers, vdso_clock
 from weaklink.harness.drivers.live.native.native_build import ensure_built
+from weaklink.harness.drivers.live.nodes import clock_disk_faults
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.drivers.live.processes.control_channel import ClockReading
 from weaklink.harness.drivers.live.processes.process_tree import list_tree
 from weaklink.harness.drivers.live.processes.shared_int_array import map_slots, read_slots
-from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.nemesis.actions import (
     ActionResult,
     ClockAction,

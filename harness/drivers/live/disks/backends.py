@@ -23,6 +23,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.drivers.live.disks import file_damage, fuse, io_errors, seccomp
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
+from weaklink.harness.drivers.live.nodes.clock_disk_faults import apply_disk_fault_to
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions
 from weaklink.harness.drivers.live.platforms import host_files
@@ -30,13 +31,16 @@ from weaklink.harness.drivers.live.platforms.host import Host, ProcessHandle, Pr
 from weaklink.harness.drivers.live.processes.shared_int_array import read_slots
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import (
+    ActionResult,
     CorruptFile,
+    DiskAction,
     FailDiskCalls,
     FillDisk,
     Nemesis,
     PowerFailure,
     SlowDisk,
 )
+from weaklink.nemesis.runtime.actions import NodeFaults
 
 BACKEND_MODULES: dict[str, ModuleType] = {  # In order of preference.
     DiskBackend.FUSE: fuse,
@@ -52,7 +56,14 @@ DISK_ACTIONS = frozenset({PowerFailure, SlowDisk, FillDisk, FailDiskCalls})
 
 
 class ExternalDisks:
-    """The disks of one run's nodes. `backend` is a key of BACKEND_MODULES, or "" for none."""
+    """The disks of one run's nodes.
+
+    Attributes:
+        backend: A key of BACKEND_MODULES, or "" for none.
+        no_power_failure_reason: Why unsynced writes cannot be discarded, or "" if they can.
+    """
+
+    no_power_failure_reason = ""
 
     def __init__(
         self, nemesis: Nemesis, options: LiveOptions, *, needs_ordered_writes: bool = False
@@ -247,6 +258,18 @@ class ExternalDisks:
             )
             notes.append(RunNote(NoteCode.DIRECTORY_CHANGES_UNDONE, message))
         return notes
+
+    async def wipe(self, member: ClusterMember) -> ActionResult:
+        """Delete the data directory of a node that is down. The result counts the deleted files."""
+        assert member.process is None
+        count = await member.host.call(host_files.remove_directory, member.data_dir)
+        return ActionResult(True, "", {"files": count})
+
+    async def apply_fault(
+        self, member: ClusterMember, action: DiskAction, node_faults: NodeFaults
+    ) -> ActionResult:
+        """Slow down, fill or heal a node's disk. `node_faults` are the cluster's active faults."""
+        return await apply_disk_fault_to(member, action, node_faults)
 
     async def start_io_errors(self, member: ClusterMember, action: FailDiskCalls) -> None:
         """Make the writes or syncs that `action` selects fail."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,6 +27,7 @@ from weaklink.harness.drivers.live.links.nfqueue_shaper import (
     NfqueueShaper,
     nfqueue_unavailable_reason,
 )
+from weaklink.harness.drivers.live.links.shaping_support import ShapingSupport
 from weaklink.harness.drivers.live.platforms.capability_probe import NETEM_SCRIPT
 from weaklink.harness.drivers.live.platforms.host import (
     Host,
@@ -36,7 +37,7 @@ from weaklink.harness.drivers.live.platforms.host import (
     one_host_per_kernel,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.nemesis.actions import CLIENTS, DUPLICATE, DirectedLink, DropLinks, ShapeLinks
+from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, ShapeLinks
 
 DEFAULT_BASE_PORT = 7100  # State machine nodes use two consecutive ports each.
 
@@ -77,29 +78,6 @@ async def netem_unavailable_reason(hosts: HostGroup) -> str:
                 f"{host.name} already has traffic filters on {filtered_devices[0]} (see `tc qdisc`)"
             )
     return ""
-
-
-class ShapingSupport(Struct, frozen=True):
-    """Which mechanisms the hosts have for link effects other than dropping packets.
-
-    Attributes:
-        no_netem_reason: Why the hosts lack netem, or "" if they have it.
-        no_nfqueue_reason: Why they also lack NFQUEUE, or "" if they have one of the two.
-    """
-
-    no_netem_reason: str = ""
-    no_nfqueue_reason: str = ""
-
-    def unsupported_reason(self, effects: Collection[str]) -> str:
-        """Return why the hosts cannot apply all of these effects, or "" if they can."""
-        if self.no_netem_reason and DUPLICATE in effects:
-            return f"netem is required to duplicate packets; {self.no_netem_reason}"
-        if self.no_nfqueue_reason and effects:
-            return (
-                f"netem or NFQUEUE is required for {', '.join(effects)}; "
-                f"{self.no_netem_reason}; {self.no_nfqueue_reason}"
-            )
-        return ""
 
 
 class NftablesFabric(NetworkFabric, StateMachineRouting):

@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 from weaklink.checker.proof.gaps import Gap
@@ -23,29 +21,36 @@ from weaklink.harness.base.fatal_signals import (
     PROGRAM_ERROR_SIGNALS,
     describe_exit_status,
     find_fatal_signal,
-    may_be_refusal,
 )
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
+from weaklink.harness.drivers.live.nodes import clock_disk_faults
 from weaklink.harness.drivers.live.nodes.catch_up import CatchUpTracker
+from weaklink.harness.drivers.live.nodes.failures import FailureLog
 from weaklink.harness.drivers.live.nodes.file_watcher import FileWatcher
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
-from weaklink.harness.drivers.live.nodes.supervisor import HandshakeLauncher, NodeSupervisor
+from weaklink.harness.drivers.live.nodes.supervisor import (
+    ExitEvidence,
+    HandshakeLauncher,
+    NodeSupervisor,
+)
 from weaklink.harness.drivers.live.nodes.trigger_poller import poll_triggers
-from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.platforms.backend_selection import select_hosts
-from weaklink.harness.drivers.live.platforms.host import HostGroup, NativeProcess, ProcessHandle
-from weaklink.harness.drivers.live.platforms.local.hosts import RunReaper
-from weaklink.harness.drivers.live.state_machines import clock_disk_faults
+from weaklink.harness.drivers.live.platforms.host import NativeProcess, ProcessHandle
+from weaklink.harness.drivers.live.platforms.placement import Placement, RunSetup
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.node_exits import (
+    DiskTrouble,
+    ExitRecord,
+    ExitVerdict,
+    NodeExit,
+    Occasion,
+    Restart,
+)
 from weaklink.harness.interfaces.state_machine import find_diverged_nodes
-from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.nemesis.actions import (
     DISK_CORRUPTED,
-    DISK_FAILING,
     DISK_FULL,
     Action,
     ActionResult,
@@ -54,7 +59,6 @@ from weaklink.nemesis.actions import (
     DiskAction,
     DropLinks,
     ExternalSystemAction,
-    FillDisk,
     ShapeLinks,
 )
 from weaklink.nemesis.runtime.actions import MembershipTracker, NodeFaults, RoleTracker
@@ -65,7 +69,6 @@ ReportedStates = dict[NodeId, NodeState | None]  # None if the node reported no 
 RESPONSE_TIMEOUT_S = 10.0  # For a running node to report its state or its clock.
 MIN_REPORTED_LAG_S = 1.0  # Background work can make replicas differ for a moment.
 DUMP_RETRY_DELAY_S = 0.3
-EXIT_POLLS = 100  # How often to check, every 10 ms, whether a disk fault has made a node exit.
 _HANG_CODES = (
     ErrorCode.NODE_START_TIMEOUT,
     ErrorCode.NODE_UNRESPONSIVE,
@@ -81,24 +84,23 @@ class LiveCluster(ABC):
         origin: The monotonic clock at the start of the run.
         stalled_time: How long the controller has been suspended since then.
         link_fault_tags: The tags of the active link faults.
-        node_failures: Failures that are attributed to the nodes.
-        infrastructure_errors: Failures that are not attributed to the nodes.
+        failures: The exits of nodes, and the other failures.
         hung_nodes: The nodes whose stacks to take at the end of the run.
         secret: Authenticates the run's connections. It is sent only through control pipes.
         failed: Completes with an error when a host or the fabric is lost.
-        is_sandboxed: Whether another process isolates the controller, and handles its signals.
     """
 
-    is_sandboxed = False
     # How long final states that differ must stay unchanged. Their logs show whether they only lag.
     _quiet_period_s = 1.0
     _max_replica_stall: Nanos = 0  # For how long the system's replicas are known to stand still.
     _awaited_states: Mapping[NodeId, NodeState] = {}  # What `await_replicas` last saw.
     _captured_states: dict[NodeId, NodeState] | None = None
 
-    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        self._config = config
-        self._options = options
+    def __init__(self, setup: RunSetup, placement: Placement) -> None:
+        self._setup = setup
+        self._config = config = setup.config
+        self._options = options = setup.options
+        self._placement = placement
         self._rng = random_stream(config.seed, "crash")
         self.origin: Nanos = 0
         self.stalled_time: Nanos = 0
@@ -106,27 +108,20 @@ class LiveCluster(ABC):
         self.node_faults = NodeFaults()
         self.triggers = TriggerSet(config.triggers, self.roles.report_trigger)
         self.file_watcher = FileWatcher(
-            self.triggers, directory, is_recording=options.record_file_events
+            self.triggers, setup.directory, is_recording=options.record_file_events
         )
         self.members = MembershipTracker(config.system.nodes, self.triggers)
         self.link_fault_tags: set[str] = set()
-        self.node_failures: list[ErrorInfo] = []
-        self.infrastructure_errors: list[ErrorInfo] = []
+        assert config.judge_exit, "the live driver needs a judge of exits"
+        self.failures = FailureLog(config.judge_exit)
         self.hung_nodes: set[NodeId] = set()
-        self._node_notes: dict[tuple[NodeId, NoteCode], RunNote] = {}
-        self.secret = secrets.token_bytes(32)
-        self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        names = tuple(all_node_ids(config.system))
-        self._reaper: RunReaper | None = None
-        self.hosts: HostGroup = self._create_hosts(directory)
+        self._catch_up_notes: dict[NodeId, RunNote] = {}
+        self.secret = setup.secret
+        self.failed = setup.failed
+        self.hosts = placement.hosts
         self.fabric = NetworkFabric()  # `open` replaces it.
-        self._nodes = {name: ClusterMember(name, self.hosts.by_node[name]) for name in names}
-        self._supervisor = NodeSupervisor(self.roles, self._on_exit)
-
-    def _create_hosts(self, directory: Path) -> HostGroup:
-        """Create the hosts without opening them, and the reaper if they need one."""
-        self._reaper = RunReaper()
-        return select_hosts(self._config, directory, self._options, self._reaper, self.failed)
+        self._nodes = placement.nodes
+        self._supervisor = NodeSupervisor(self.roles, self)
 
     @abstractmethod
     async def open(self) -> None:
@@ -161,9 +156,7 @@ class LiveCluster(ABC):
             self.file_watcher.close()
             await self.fabric.close()
         finally:
-            await self.hosts.close()
-            if self._reaper:
-                self._reaper.close()
+            await self._placement.close()
 
     async def _start_all(self, launcher: HandshakeLauncher) -> None:
         """Set up the network, and start all nodes so that they begin at the same time."""
@@ -185,7 +178,7 @@ class LiveCluster(ABC):
         """Start watching the nodes' logs and files, if the plan triggers a fault on such events."""
         if not self.triggers.has_verb(*PROGRAM_VERBS):
             return
-        for member in self._list_watched_nodes():
+        for member in self._nodes.values():
             self._watch_node(member)
 
     def _watch_node(self, member: ClusterMember) -> None:
@@ -194,10 +187,6 @@ class LiveCluster(ABC):
             polled = polled.select_verbs(LOGS, WRITES)
         if polled.has_verb(*PROGRAM_VERBS):
             self._supervisor.run_in_background(poll_triggers(polled, member))
-
-    def _list_watched_nodes(self) -> list[ClusterMember]:
-        """Return the nodes whose logs and files can trigger faults."""
-        return list(self._nodes.values())
 
     def start_recording(  # noqa: B027
         self, on_observation: Callable[[Op], None], now: Callable[[], Nanos]
@@ -294,7 +283,7 @@ class LiveCluster(ABC):
         for node, lag_s in tracker.measure_catch_ups().items():
             if lag_s >= MIN_REPORTED_LAG_S:
                 message = f"{node} was behind, and caught up after {lag_s:.1f} s"
-                self._add_note(node, NoteCode.REPLICA_CAUGHT_UP, message)
+                self._catch_up_notes.setdefault(node, RunNote(NoteCode.REPLICA_CAUGHT_UP, message))
         return tracker.get_final_states()
 
     async def _fetch_final_states(self, nodes: Iterable[NodeId]) -> ReportedStates:
@@ -316,7 +305,7 @@ class LiveCluster(ABC):
         try:
             return await self.fetch_node_state(node)
         except InfrastructureError as error:
-            self.node_failures.append(error.info)
+            self.failures.add_node_failure(error.info)
             return None
 
     async def collect_metrics(self) -> dict[str, Any]:
@@ -333,11 +322,7 @@ class LiveCluster(ABC):
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return remarks that help the user to interpret the run."""
-        return list(self._node_notes.values())
-
-    def _add_note(self, node: NodeId, code: NoteCode, message: str) -> None:
-        """Add a note about a node, unless it already has one with this code."""
-        self._node_notes.setdefault((node, code), RunNote(code, message))
+        return [*self.failures.list_notes(), *self._catch_up_notes.values()]
 
     def find_gaps(self) -> Sequence[Gap]:
         """Return what the cluster should have observed, but could not."""
@@ -389,10 +374,7 @@ class LiveCluster(ABC):
         status = -evidence["signal"] if "signal" in evidence else evidence["exit"]
         has_crashed = find_fatal_signal(status) in PROGRAM_ERROR_SIGNALS - {member.stop_signal}
         if has_crashed and not member.was_dumped:
-            if not (may_be_refusal(status) and await self._has_unusable_disk(node)):
-                event = f"crashed while it was being stopped ({describe_exit_status(status)})"
-                error = await member.make_error(ErrorCode.NODE_CRASHED, event, exit_status=status)
-                self._add_node_failure(error.info)
+            await self._report_crash_while_stopping(member, status)
         await self._disconnect(node)
         return ActionResult(True, "", evidence)
 
@@ -421,16 +403,7 @@ class LiveCluster(ABC):
     async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         """Apply or heal a disk fault. The result says whether a full disk made the node exit."""
         member = self._nodes[action.node]
-        if isinstance(action, FillDisk):
-            self.node_faults.record(action)  # The node may exit before its host confirms the fault.
-        outcome = await clock_disk_faults.apply_disk_fault(
-            action, member.host.call, Path(member.wal_path)
-        )
-        if outcome.evidence.get("refused"):
-            member.write_rejected = True
-            if await wait_for_disk_fault_exit(member):
-                return ActionResult(True, "", {**outcome.evidence, "ended": 1})
-        return outcome
+        return await clock_disk_faults.apply_disk_fault_to(member, action, self.node_faults)
 
     @abstractmethod
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
@@ -448,11 +421,11 @@ class LiveCluster(ABC):
         """
         raise AssertionError(f"{action!r} applies only to external programs")
 
-    # Attribution
-
     def record_action(self, action: Action) -> None:
         """Update the record of active clock and disk faults after `action` was applied."""
         self.node_faults.record(action)
+
+    # Exits
 
     async def wait_until_stable(self) -> None:  # noqa: B027
         """Do nothing; a hook for waiting until crashed nodes have settled.
@@ -473,51 +446,98 @@ class LiveCluster(ABC):
         """Return the nodes that are allowed to stay down, and that only a fault would restart."""
         return []
 
-    def has_disabling_disk_fault(self, node: NodeId) -> bool:
-        """Return whether an injected disk fault explains why a node does not start."""
-        fault = self._nodes[node].stopping_disk_fault
-        if fault == DISK_FAILING:  # It is restarted even if the fault has just been healed.
-            return True
-        return not self.node_faults.active.isdisjoint({(node, fault), (node, DISK_CORRUPTED)})
+    async def inspect_exit(self, member: ClusterMember, exit_code: int) -> ExitEvidence:
+        """Examine the host of a node that has just exited."""
+        disk = await self._find_disk_trouble(member, exit_code)
+        return ExitEvidence(disk, await self._describe_port_conflict(member))
 
-    async def _has_unusable_disk(self, node: NodeId) -> bool:
-        return not self.node_faults.active.isdisjoint({(node, DISK_FULL), (node, DISK_CORRUPTED)})
+    async def on_exit(
+        self, member: ClusterMember, error: InfrastructureError, evidence: ExitEvidence
+    ) -> None:
+        """Report an unexpected exit, and disconnect the node.
 
-    async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
-        """Record that a node crashed or did not start.
-
-        A port conflict counts as an infrastructure error, and anything else as a failure of the
-        node.
+        If a request was waiting for the node, its sender gets the error, and reports it instead.
         """
-        if error.code == ErrorCode.PORT_IN_USE:
-            self.infrastructure_errors.append(error.info)
-        else:
-            self._add_node_failure(error.info)
+        if not member.fail_request(error) or evidence.disk:
+            self._report_exit(member, Occasion.RUNNING, error, evidence)
+        await self._disconnect(member.name)
 
-    def _add_node_failure(self, error: ErrorInfo) -> None:
-        """Record a failure with its time on the history's clock, which is 0 during the start-up."""
+    async def report_failed_start(
+        self, node: NodeId, error: InfrastructureError, occasion: Occasion = Occasion.START
+    ) -> ExitVerdict:
+        """Report that a node did not start, and return the verdict on that."""
+        member = self._nodes[node]
+        disk = self._get_stopping_disk_fault(node)
+        evidence = ExitEvidence(disk, await self._describe_port_conflict(member))
+        return self._report_exit(member, occasion, error, evidence)
+
+    async def _report_crash_while_stopping(self, member: ClusterMember, status: int) -> None:
+        is_full = (member.name, DISK_FULL) in self.node_faults.active
+        disk = DiskTrouble.FULL if is_full else await self._find_disk_trouble(member, status)
+        event = f"crashed while it was being stopped ({describe_exit_status(status)})"
+        error = await member.make_error(ErrorCode.NODE_CRASHED, event, exit_status=status)
+        self._report_exit(member, Occasion.STOPPING, error, ExitEvidence(disk))
+
+    def _report_exit(
+        self,
+        member: ClusterMember,
+        occasion: Occasion,
+        error: InfrastructureError,
+        evidence: ExitEvidence,
+    ) -> ExitVerdict:
+        """Record the facts about an exit, and act on the verdict."""
         elapsed = time.monotonic_ns() - self.origin - self.stalled_time if self.origin else 0
-        self.node_failures.append(
-            error.with_context(time_ns=max(elapsed - self._options.warmup, 0))
+        exit = NodeExit(
+            node=member.name,
+            start=member.start_count,
+            time=max(elapsed - self._options.warmup, 0),
+            occasion=occasion,
+            error=error.info,
+            is_down=member.process is None,
+            is_damaged=self._is_damaged(member.name),
+            disk=evidence.disk,
+            port_conflict=evidence.port_conflict,
         )
+        verdict = self.failures.add_exit(self._add_circumstances(exit))
+        self._follow_verdict(verdict)
+        return verdict
+
+    def _add_circumstances(self, exit: NodeExit) -> NodeExit:
+        """Return an exit with the facts that only this kind of cluster knows."""
+        return exit
+
+    def _follow_verdict(self, verdict: ExitVerdict) -> None:
+        if verdict.restart is Restart.AFTER_DISK_FAULT:
+            self._nodes[verdict.exit.node].stopping_disk_fault = verdict.exit.disk
+
+    def collect_exit_record(self) -> ExitRecord:
+        """Return the facts about the run's exits and its other failures, at its end."""
+        return ExitRecord(
+            events=tuple(self.failures.events),
+            starts={node: member.start_count for node, member in self._nodes.items()},
+            damaged=tuple(filter(self._is_damaged, self._nodes)),
+        )
+
+    def has_disabling_disk_fault(self, node: NodeId) -> bool:
+        """Return whether an injected disk fault may keep a node from starting."""
+        return bool(self._get_stopping_disk_fault(node)) or self._is_damaged(node)
+
+    def _get_stopping_disk_fault(self, node: NodeId) -> DiskTrouble:
+        fault = self._nodes[node].stopping_disk_fault
+        # After an I/O error, the node is restarted even if the fault has just been healed.
+        is_current = fault is DiskTrouble.FAILING or (node, fault) in self.node_faults.active
+        return fault if is_current else DiskTrouble.NONE
+
+    def _is_damaged(self, node: NodeId) -> bool:
+        return (node, DISK_CORRUPTED) in self.node_faults.active
+
+    async def _find_disk_trouble(self, member: ClusterMember, exit_code: int) -> DiskTrouble:
+        """Return the disk fault that has reached a process that has ended."""
+        return DiskTrouble.NONE
+
+    async def _describe_port_conflict(self, member: ClusterMember) -> str:
+        """Return a message if another program has taken a port of a node that is down, or ""."""
+        return ""
 
     async def _disconnect(self, node: NodeId) -> None:  # noqa: B027
         """Stop routing traffic to a node that is down."""
-
-    async def _on_exit(self, member: ClusterMember, error: InfrastructureError | None) -> None:
-        """Disconnect a node that exited unexpectedly, and record `error` unless it is None."""
-        if error is not None:
-            await self.record_node_failure(member.name, error)
-        elif member.stopping_disk_fault == DISK_FULL:
-            message = f"node {member.name} exited, which is allowed while its disk is full"
-            self._add_note(member.name, NoteCode.FULL_NODE_EXITED, message)
-        await self._disconnect(member.name)
-
-
-async def wait_for_disk_fault_exit(member: ClusterMember) -> bool:
-    """Return whether a disk fault has made a node exit, or does so within about a second."""
-    for _ in range(EXIT_POLLS):
-        if member.stopping_disk_fault:
-            break
-        await asyncio.sleep(0.01)
-    return bool(member.stopping_disk_fault)

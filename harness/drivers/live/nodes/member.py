@@ -23,8 +23,10 @@ from weaklink.harness.drivers.live.platforms.host import (
 )
 from weaklink.harness.drivers.live.processes import stack_dump
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.node_exits import DiskTrouble
 
 _GO_CRASH_EXIT_CODE = 2
+_EXIT_POLLS = 100  # How often to check, every 10 ms, whether a disk fault has made a node exit.
 
 # Amends the description of a process, which then starts inside the context.
 ProcessPreparation = Callable[[ProcessSpec], AbstractContextManager[ProcessSpec]]
@@ -45,10 +47,11 @@ class ClusterMember:
         self.on_start: Callable[[NodeId, ProcessHandle], None] | None = None
         self.paused = False
         self.incarnation = 0
+        self.start_count = 0  # Unlike `incarnation`, it counts starts that created no process.
         self.killed = False  # A fault stopped the process, so its exit is not a crash.
         self.was_dumped = False  # Its stacks were taken, so its exit is not a crash either.
         self.write_rejected = False  # Its full disk rejected a write.
-        self.stopping_disk_fault = ""  # The kind of disk fault that made it exit, such as "full".
+        self.stopping_disk_fault = DiskTrouble.NONE  # The disk fault that made it exit.
         # Set when the process exits unexpectedly, and resolved once its exit code is known.
         self.crash_error: asyncio.Future[InfrastructureError] | None = None
         self.peak_mb = 0.0
@@ -89,7 +92,7 @@ class ClusterMember:
         self.was_dumped = False
         self._log_start = self._inspected_log_size
         self.killed = self.paused = self.write_rejected = False
-        self.stopping_disk_fault = ""
+        self.stopping_disk_fault = DiskTrouble.NONE
         self._working_directory = spec.cwd or self.directory
         variables = {
             **spec.environment,
@@ -140,6 +143,14 @@ class ClusterMember:
             return False
         self._response.set_exception(error)
         return True
+
+    async def wait_for_disk_fault_exit(self) -> bool:
+        """Return whether a disk fault has made the node exit, or does so within about a second."""
+        for _ in range(_EXIT_POLLS):
+            if self.stopping_disk_fault:
+                break
+            await asyncio.sleep(0.01)
+        return bool(self.stopping_disk_fault)
 
     async def resolve_exit_status(self, code: int) -> int:
         """Return an exit code, or the negated number of the signal that it stands for.

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -20,6 +20,7 @@ from weaklink.harness.base.text import pluralize
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms.host import KILLED, RUNNING, STOPPED, ProcessHandle
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.node_exits import DiskTrouble
 from weaklink.nemesis.runtime.actions import RoleTracker
 
 READY_TIMEOUT_S = 30.0  # On a busy machine, Python's imports alone can take ten seconds.
@@ -35,10 +36,6 @@ class NodeLauncher(Protocol):
 
     async def launch(self, member: ClusterMember) -> ProcessHandle:
         """Start the node's process, or raise InfrastructureError."""
-        ...
-
-    async def find_stopping_disk_fault(self, member: ClusterMember, exit_code: int) -> str:
-        """Return the kind of disk fault that made the node exit, such as "full", or else ""."""
         ...
 
 
@@ -57,22 +54,38 @@ class HandshakeLauncher(NodeLauncher, Protocol):
         ...
 
 
+class ExitEvidence(NamedTuple):
+    """What a node's host shows about the end of its process; see the fields of `NodeExit`."""
+
+    disk: DiskTrouble = DiskTrouble.NONE
+    port_conflict: str = ""
+
+
+class ExitObserver(Protocol):
+    """Learns of each process that exits although no fault has stopped it."""
+
+    async def inspect_exit(self, member: ClusterMember, exit_code: int) -> ExitEvidence:
+        """Examine the host of a node that has just exited."""
+        ...
+
+    async def on_exit(
+        self, member: ClusterMember, error: InfrastructureError, evidence: ExitEvidence
+    ) -> None:
+        """Handle an exit. The node's pending request has not failed yet."""
+        ...
+
+
 class NodeSupervisor:
     """Controls the processes of a cluster's nodes, and owns the tasks that monitor them.
 
     Args:
         roles: A node's role is removed from it when the node's process ends.
-        on_exit: Called when a process exits although no fault stopped it. The error is None if
-            a disk fault explains the exit, or if a pending request has already failed with it.
+        observer: Is told of each unexpected exit.
     """
 
-    def __init__(
-        self,
-        roles: RoleTracker,
-        on_exit: Callable[[ClusterMember, InfrastructureError | None], Awaitable[None]],
-    ) -> None:
+    def __init__(self, roles: RoleTracker, observer: ExitObserver) -> None:
         self._roles = roles
-        self._on_exit = on_exit
+        self._observer = observer
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
         # The tasks that have noticed an exit, and have not yet finished reporting it.
@@ -84,9 +97,10 @@ class NodeSupervisor:
             raise InfrastructureError(
                 "cannot start a node: the run has ended", code=ErrorCode.RUN_CLOSED
             )
+        member.start_count += 1
         if not member.incarnation:
             await launcher.reset(member)
-        self.run_in_background(self._monitor(member, await launcher.launch(member), launcher))
+        self.run_in_background(self._monitor(member, await launcher.launch(member)))
 
     async def restart(
         self, member: ClusterMember, launcher: HandshakeLauncher, origin: Nanos
@@ -164,9 +178,7 @@ class NodeSupervisor:
         for task in self._tasks:
             task.cancel()
 
-    async def _monitor(
-        self, member: ClusterMember, process: ProcessHandle, launcher: NodeLauncher
-    ) -> None:
+    async def _monitor(self, member: ClusterMember, process: ProcessHandle) -> None:
         """Wait for a node's process to exit, and report a crash unless a fault stopped it."""
         await process.exited.wait()
         if self._closed or member.killed or member.was_dumped or member.process is not process:
@@ -178,7 +190,7 @@ class NodeSupervisor:
             task.add_done_callback(self.exit_reports.discard)
 
         code = await self.reap(member)
-        member.stopping_disk_fault = await launcher.find_stopping_disk_fault(member, code)
+        evidence = await self._observer.inspect_exit(member, code)
         status = describe_exit_status(code)
         error = await member.make_error(
             ErrorCode.NODE_CRASHED, f"exited unexpectedly ({status})", exit_status=code
@@ -187,8 +199,7 @@ class NodeSupervisor:
             if trace := await member.read_core_stack(process):
                 error = error.with_context(stack_trace=trace)
         crash_error.set_result(error)
-        is_accounted_for = member.fail_request(error) or member.stopping_disk_fault
-        await self._on_exit(member, None if is_accounted_for else error)
+        await self._observer.on_exit(member, error, evidence)
 
 
 class AutoRestarter:

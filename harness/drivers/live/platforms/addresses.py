@@ -39,6 +39,8 @@ class ExternalNetwork:
     to its `HostGroup`.
 
     Attributes:
+        hosts: The hosts of the nodes.
+        relays: The TCP relays through which all connections pass, if the run has them.
         addresses: Where each node listens, as the controller sees it.
         routes: For each node, and for CLIENTS, the addresses through which it reaches the nodes.
         direct_addresses: Addresses that bypass all injected faults.
@@ -56,10 +58,10 @@ class ExternalNetwork:
         assert isinstance(config.system, ExternalSystem)
         self._config = config
         self._system = config.system
-        self._hosts = hosts
+        self.hosts = hosts
         self._nodes = nodes
         self._base_port = config.driver_options(LiveOptions).base_port
-        self._relays: TcpRelayFabric | None = None
+        self.relays: TcpRelayFabric | None = None
         self.node_ports: list[int] = []
         self.relay_ports: list[int] = []
         self.addresses: dict[NodeId, NodeAddress] = {}
@@ -82,8 +84,8 @@ class ExternalNetwork:
             }
         self.direct_addresses = self.addresses
         if isinstance(fabric, TcpRelayFabric):
-            self._relays = fabric
-            check_ports_unused(self._hosts.controller_host.address, self.relay_ports)
+            self.relays = fabric
+            check_ports_unused(self.hosts.controller_host.address, self.relay_ports)
             by_name = self._system.capabilities.supports_peer_aliases
             self.routes = fabric.create_relays(
                 self.addresses, self._identify_caller, by_name=by_name, relay_ports=self.relay_ports
@@ -112,22 +114,22 @@ class ExternalNetwork:
 
     def open_relays(self, node: NodeId, *, for_clients: bool) -> None:
         """Let peers, or clients, connect through the TCP relays in front of a node, if any."""
-        if self._relays is not None:
-            self._relays.admit_connections(node, for_clients=for_clients)
+        if self.relays is not None:
+            self.relays.admit_connections(node, for_clients=for_clients)
 
     def close_relays(self, node: NodeId) -> None:
         """Make the TCP relays in front of a node that is down refuse connections."""
-        if self._relays is not None:
-            self._relays.refuse_connections(node)
+        if self.relays is not None:
+            self.relays.refuse_connections(node)
 
     def reset_connections(self, links: Sequence[DirectedLink]) -> int:
         """Reset the connections on these links, and return how many were open."""
-        assert self._relays is not None, "only TCP relays can reset connections on these hosts"
-        return self._relays.reset_connections(links)
+        assert self.relays is not None, "only TCP relays can reset connections on these hosts"
+        return self.relays.reset_connections(links)
 
     def watch_for_bypasses(self, links: Sequence[DirectedLink]) -> BypassWatch | None:
         """Start to look for connections that escape a fault. Only TCP relays can be bypassed."""
-        return BypassWatch(links, self._list_sessions) if self._relays else None
+        return BypassWatch(links, self._list_sessions) if self.relays else None
 
     async def has_connected(self, member: ClusterMember) -> bool:
         """Return whether a node has opened a TCP connection.
@@ -187,7 +189,7 @@ class ExternalNetwork:
         return {
             node: NodeAddress(
                 node,
-                self._hosts.by_node[node].address,
+                self.hosts.by_node[node].address,
                 ports[node],
                 uses_https=self._uses_https(node),
             )
@@ -198,7 +200,7 @@ class ExternalNetwork:
         return self._system.service_of(node).node_settings.uses_https
 
     def _allows_default_ports(self) -> bool:
-        return not self.shares_localhost and len(distinct_hosts(self._hosts)) == len(self._nodes)
+        return not self.shares_localhost and len(distinct_hosts(self.hosts)) == len(self._nodes)
 
     def _choose_ports(self, count: int) -> Sequence[int]:
         """Return the port numbers for the nodes, which need `count` ports in total."""

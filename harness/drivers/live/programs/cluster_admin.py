@@ -42,6 +42,7 @@ from weaklink.harness.interfaces.external_protocols import (
     SupportsStartHook,
 )
 from weaklink.harness.interfaces.external_system import ExternalSystem, format_client_error
+from weaklink.harness.interfaces.node_exits import Membership
 from weaklink.nemesis.actions import (
     ADD_NODE,
     MAINTENANCE,
@@ -105,9 +106,12 @@ class ClusterAdministrator:
         """Return whether a node is out of the cluster, which does not expect it back yet."""
         return self._absences.get(node) is _Absence.REMOVED
 
-    def is_joining(self, node: NodeId) -> bool:
-        """Return whether a node is a new member that is not ready yet."""
-        return self._absences.get(node) is _Absence.JOINING
+    def get_membership(self, node: NodeId) -> Membership:
+        """Return whether a node is a full member, is leaving, or is new and not ready yet."""
+        if self.is_full_member(node):
+            return Membership.FULL
+        is_joining = self._absences[node] is _Absence.JOINING
+        return Membership.JOINING if is_joining else Membership.LEAVING
 
     def find_gaps(self) -> Iterator[Gap]:
         """Yield a gap for each node that is not known to be a full member."""
@@ -143,7 +147,7 @@ class ClusterAdministrator:
         member = self._nodes[node]
         process = member.process
         while process is not None and member.process is process:
-            if self.is_joining(node):  # `_finish_join` calls it.
+            if self.get_membership(node) is Membership.JOINING:  # `_finish_join` calls it.
                 return
             with self._adapter_failures.catch("on_start", node):
                 async with _limit_time(self._get_timeout_s(node)):

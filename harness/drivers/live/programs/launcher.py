@@ -11,15 +11,14 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.fatal_signals import may_be_refusal
 from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.log import redact
 from weaklink.harness.drivers.live.clocks.faketime import ExternalClocks
 from weaklink.harness.drivers.live.disks import io_errors
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
+from weaklink.harness.drivers.live.nodes import clock_disk_faults
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
@@ -32,16 +31,12 @@ from weaklink.harness.drivers.live.programs.admin_actions import (
     NodeLayout,
     describe_launch,
 )
-from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.external_system import ExternalSystem, LaunchSpec
 from weaklink.harness.interfaces.node_address import NodeAddress
-from weaklink.nemesis.actions import CLIENTS, DISK_FAILING, DISK_FULL
-from weaklink.nemesis.runtime.actions import NodeFaults
+from weaklink.nemesis.actions import CLIENTS
 
-# How long a node may take to exit after an I/O error, if the fault has been healed meanwhile.
-IO_ERROR_GRACE_PERIOD = 10 * SECOND
 # A command prefix. In a user namespace, root appears as `nobody`, while root still owns the files.
 UNSHARE_AS_NOBODY = "unshare --user --map-user=65534 --map-group=65534"
 RUN_AS_NOBODY_PREFIX = (
@@ -63,18 +58,16 @@ class ExternalLauncher:
     def __init__(
         self,
         config: DriverConfig,
-        system: ExternalSystem,
         network: ExternalNetwork,
         disks: ExternalDisks,
         clocks: ExternalClocks,
-        active_faults: NodeFaults,
         adapter_failures: AdapterFailures,
     ) -> None:
-        self._system = system
+        assert isinstance(config.system, ExternalSystem)
+        self._system = system = config.system
         self._network = network
         self._disks = disks
         self._clocks = clocks
-        self._active_faults = active_faults
         # By node whose setup commands have run: whether they wrote to its data directory.
         self.setup_wrote_data: dict[NodeId, bool] = {}
         # By service. Replicas must not run a migration concurrently.
@@ -144,24 +137,6 @@ class ExternalLauncher:
                 output=result.text,
             )
         return result.stdout.decode(errors="replace")
-
-    async def find_stopping_disk_fault(self, member: ClusterMember, exit_code: int) -> str:
-        """Return the kind of disk fault that allows a node's process to exit, or "" if none does.
-
-        A full disk must have rejected a write, and must still be full. An I/O error must have
-        reached this very process, and its fault must be active, or the error recent. Neither
-        explains a crash, such as a segmentation fault.
-        """
-        if not may_be_refusal(exit_code):
-            return ""
-        if (member.name, DISK_FULL) in self._active_faults.active:
-            if await self._disks.has_rejected_write(member) or member.write_rejected:
-                return DISK_FULL
-        time_since_error = await self._disks.measure_time_since_error(member)
-        if time_since_error is None:
-            return ""
-        is_failing = (member.name, DISK_FAILING) in self._active_faults.active
-        return DISK_FAILING if is_failing or time_since_error < IO_ERROR_GRACE_PERIOD else ""
 
     async def _execute(
         self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str] = ()

@@ -54,7 +54,7 @@ class ReadinessProbe:
         self._max_interval_s = MAX_READY_INTERVAL_S if backs_off else READY_INTERVAL_S
         self._system = system
         self._network = network
-        self._is_blocked = is_blocked
+        self.is_blocked = is_blocked
 
     async def wait_until_up(self, member: ClusterMember, *, stop_if_blocked: bool = False) -> bool:
         """Wait until a node accepts connections and return True, or raise InfrastructureError.
@@ -159,7 +159,7 @@ class ReadinessProbe:
         started = time.monotonic()
         deadline = started + timeout_s
         while True:
-            if self._is_blocked(member):
+            if self.is_blocked(member):
                 if stop_if_blocked:
                     return False
                 # A program that doubles its delays may sleep for as long as it has been blocked.
@@ -173,7 +173,7 @@ class ReadinessProbe:
             if not reason:
                 self._network.open_relays(member.name, for_clients=True)
                 return True
-            if time.monotonic() > deadline and not self._is_blocked(member):
+            if time.monotonic() > deadline and not self.is_blocked(member):
                 if "client" in address.ports:
                     reason = await self._network.describe_wrong_port(member) or reason
                 raise await self.make_startup_error(

@@ -12,7 +12,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import NodeSupervisor
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
-from weaklink.harness.drivers.live.platforms.host import Host
+from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.drivers.live.programs.cluster_admin import ClusterAdministrator
 from weaklink.harness.drivers.live.programs.launcher import ExternalLauncher
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
@@ -27,7 +27,13 @@ MAX_REJECTIONS = 4
 
 
 class StartupSequence:
-    """Brings up an external system, one stage after another."""
+    """Brings up an external system, one stage after another.
+
+    Attributes:
+        handles_exits: Whether it restarts the nodes that exit meanwhile, so that no judge has to.
+    """
+
+    handles_exits = False
 
     def __init__(
         self,
@@ -48,10 +54,10 @@ class StartupSequence:
         self._administrator = administrator
         self._skips_setup = skips_setup
 
-    async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
+    async def run(self, nodes: Mapping[NodeId, ClusterMember], hosts: HostGroup) -> None:
         """Start the nodes, one-off jobs and setup tasks in dependency order, and wait for them.
 
-        Jobs run on `job_host`. With `skips_setup`, only the nodes start.
+        Jobs run on the controller's host. With `skips_setup`, only the nodes start.
 
         Raises:
             InfrastructureError: If a node, job or task fails or times out.
@@ -68,7 +74,7 @@ class StartupSequence:
             processes = asyncio.gather(
                 self._start_nodes(members),
                 *(
-                    self._run_job(ClusterMember(name, job_host))
+                    self._run_job(ClusterMember(name, hosts.controller_host))
                     for name in steps
                     if name not in setup_tasks
                 ),

@@ -27,13 +27,12 @@ from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.nodes.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import READY_TIMEOUT_S
-from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
 from weaklink.harness.drivers.live.platforms.host import ProcessHandle
+from weaklink.harness.drivers.live.platforms.placement import Placement, RunSetup
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
-from weaklink.harness.interfaces.driver import DriverConfig
 from weaklink.harness.interfaces.stdio_node import MessageBody, StdioMessage, StdioSystem
 from weaklink.harness.recording.message_log import MessageLogWriter
 from weaklink.nemesis.actions import (
@@ -63,8 +62,9 @@ ResponseCallback = Callable[[NodeId, NodeId, MessageBody], None]
 class StdioCluster(LiveCluster):
     """A cluster whose nodes exchange messages through the controller, over pipes."""
 
-    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        super().__init__(config, directory, options)
+    def __init__(self, setup: RunSetup, placement: Placement) -> None:
+        super().__init__(setup, placement)
+        config = setup.config
         assert isinstance(config.system, StdioSystem)
         self._system = config.system
         self._launcher = StdioLauncher(self._system, self._on_stdout_line)
@@ -75,7 +75,7 @@ class StdioCluster(LiveCluster):
         )
         self._on_response: ResponseCallback  # Set when the clients connect.
         self._nodes_with_protocol_errors: set[NodeId] = set()
-        self._message_log = MessageLogWriter(directory)
+        self._message_log = MessageLogWriter(setup.directory)
 
     async def open(self) -> None:
         """Start all node programs, and complete their initialization handshakes."""
@@ -250,7 +250,7 @@ class StdioCluster(LiveCluster):
         )
         error = InfrastructureError(text, code=ErrorCode.NODE_PROTOCOL_ERROR, node=member.name)
         if not member.fail_request(error) and member.name not in self._nodes_with_protocol_errors:
-            self.node_failures.append(error.info)
+            self.failures.add_node_failure(error.info)
         self._nodes_with_protocol_errors.add(member.name)
 
 
@@ -318,10 +318,6 @@ class StdioLauncher:
         """
         await self._handshake(member, self._system.init_messages(member.name)[1:])
         self.stdin[member.name].flush_backlog()
-
-    async def find_stopping_disk_fault(self, member: ClusterMember, exit_code: int) -> str:
-        """Return "", because stdio programs do not support disk faults."""
-        return ""
 
     def close(self) -> None:
         """Close the standard input of all nodes."""

@@ -24,17 +24,18 @@ from weaklink.harness.drivers.live.capture.writer import CaptureWriter, get_capt
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.disks import wal
 from weaklink.harness.drivers.live.links.fabric import StateMachineRouting
+from weaklink.harness.drivers.live.nodes import clock_disk_faults
 from weaklink.harness.drivers.live.nodes.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import READY_TIMEOUT_S
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.live.platforms import host_files
-from weaklink.harness.drivers.live.platforms.backend_selection import select_fabric
 from weaklink.harness.drivers.live.platforms.host import ControlPipe, ProcessHandle
+from weaklink.harness.drivers.live.platforms.placement import Placement, RunSetup, create_links
 from weaklink.harness.drivers.live.processes import control_channel
-from weaklink.harness.drivers.live.state_machines import clock_disk_faults
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.node_exits import DiskTrouble
 from weaklink.nemesis.actions import (
     CLIENTS,
     DISK_FULL,
@@ -44,7 +45,6 @@ from weaklink.nemesis.actions import (
     ShapeLinks,
     has_clock_faults,
 )
-from weaklink.nemesis.runtime.actions import NodeFaults
 
 NODE_MAIN = "weaklink.harness.run.node_main"
 
@@ -52,8 +52,8 @@ NODE_MAIN = "weaklink.harness.run.node_main"
 class StateMachineCluster(LiveCluster):
     """A cluster whose nodes run a system's state machines, one in each process."""
 
-    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        super().__init__(config, directory, options)
+    def __init__(self, setup: RunSetup, placement: Placement) -> None:
+        super().__init__(setup, placement)
         self.routing: StateMachineRouting  # Both depend on the fabric, which `open` selects.
         self._launcher: StateMachineLauncher
         self._rejected_connections = 0  # Connections to nodes from outside this run.
@@ -64,16 +64,13 @@ class StateMachineCluster(LiveCluster):
     async def open(self) -> None:
         """Prepare the hosts and the network, and start a process for each node."""
         await self.hosts.open()
-        self.fabric = await select_fabric(
-            self._config, self.hosts, self._options, self.secret, self.failed
-        )
+        self.fabric = await create_links(self._setup, self._placement)
         assert isinstance(self.fabric, StateMachineRouting)
         self.routing = self.fabric
         self._launcher = StateMachineLauncher(
             self._config,
             self.routing,
             self.secret,
-            self.node_faults,
             self._on_message,
             self._add_capture_writer,
         )
@@ -94,6 +91,11 @@ class StateMachineCluster(LiveCluster):
     async def _disconnect(self, node: NodeId) -> None:
         self._begin_downtime(node)
         await self.routing.detach(node)
+
+    async def _find_disk_trouble(self, member: ClusterMember, exit_code: int) -> DiskTrouble:
+        is_full = (member.name, DISK_FULL) in self.node_faults.active
+        has_given_up = is_full and exit_code == wal.DISK_FULL_EXIT_CODE
+        return DiskTrouble.FULL if has_given_up else DiskTrouble.NONE
 
     def _begin_downtime(self, node: NodeId) -> None:
         if node not in self._downtimes:
@@ -226,14 +228,12 @@ class StateMachineLauncher:
         config: DriverConfig,
         routing: StateMachineRouting,
         secret: bytes,
-        active_faults: NodeFaults,
         on_message: Callable[[ClusterMember, control_channel.FromNode], None],
         add_capture_writer: Callable[[NodeId], Path | None],
     ) -> None:
         self._setup = config
         self._routing = routing
         self._secret = secret
-        self._active_faults = active_faults
         self._on_message = on_message
         self._add_capture_writer = add_capture_writer
         self._warmup = config.driver_options(LiveOptions).warmup
@@ -278,11 +278,6 @@ class StateMachineLauncher:
             origin + member.host.clock_offset, self._clock_lead, self._warmup
         )
         await _request(member, request, READY_TIMEOUT_S)
-
-    async def find_stopping_disk_fault(self, member: ClusterMember, exit_code: int) -> str:
-        """Return DISK_FULL if the node exited because a fault had filled its disk, or else ""."""
-        is_full = (member.name, DISK_FULL) in self._active_faults.active
-        return DISK_FULL if is_full and exit_code == wal.DISK_FULL_EXIT_CODE else ""
 
 
 async def _request(member: ClusterMember, request: Any, timeout_s: float) -> Any:

@@ -22,7 +22,7 @@ APPLICATION = {"services": {"api": API, "db": "postgres"}}
 
 @pytest.fixture(autouse=True)
 def _allow_all_faults(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(host_probes, "explain_unavailable_fault", lambda name, has_relays: "")
+    monkeypatch.setattr(host_probes, "explain_unavailable_fault", lambda name, platform: "")
 
 
 def build(system: dict[str, Any], **keys: Any) -> Any:

@@ -32,7 +32,7 @@ def missing_faults(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     monkeypatch.setattr(
         host_probes,
         "explain_unavailable_fault",
-        lambda name, has_relays: "no FUSE" if name in missing else "",
+        lambda name, platform: "no FUSE" if name in missing else "",
     )
     return missing
 

@@ -28,9 +28,13 @@ class LocalNetwork(ExternalNetwork):
         super().__init__(config, hosts, nodes)
         self._reservations: dict[NodeId, PortReservation] = {}
 
-    def hand_over_ports(self, node: NodeId, environment: dict[str, str]) -> dict[str, str]:
+    def open_ports(self, node: NodeId) -> None:
+        """Let a node's reserved ports be bound."""
         if node in self._reservations:
             self._reservations[node].set_bindable(True)
+
+    def hand_over_ports(self, node: NodeId, environment: dict[str, str]) -> dict[str, str]:
+        self.open_ports(node)
         if not self._reservations:
             return environment
         return add_reuseport_preload(environment) | peer_identity.build_mark_environment(
@@ -63,4 +67,4 @@ class LocalNetwork(ExternalNetwork):
         return False
 
     def _choose_ports(self, count: int) -> Sequence[int]:
-        return find_free_ports(self._hosts.controller_host.address, count)
+        return find_free_ports(self.hosts.controller_host.address, count)

@@ -306,19 +306,12 @@ def _signal_group(pid: int, signum: int) -> None:
 
 
 class LocalHosts:
-    """A host group in which all nodes share this machine's loopback address.
-
-    Attributes:
-        fallback_reason: Why network namespaces are not used, if they were preferred. Otherwise "".
-    """
+    """A host group in which all nodes share this machine's loopback address."""
 
     kind = "local"
     shares_kernel = False
 
-    def __init__(
-        self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, fallback_reason: str = ""
-    ) -> None:
-        self.fallback_reason = fallback_reason
+    def __init__(self, names: Sequence[NodeId], directory: Path, reaper: RunReaper) -> None:
         self.token = reaper.token
         self.controller_host: Host = LocalHost(directory, reaper)
         self.by_node: Mapping[NodeId, Host] = dict.fromkeys(names, self.controller_host)

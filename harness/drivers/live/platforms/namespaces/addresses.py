@@ -29,9 +29,14 @@ class NamespaceNetwork(ExternalNetwork):
     """Forwards `host_services`. With `hosts: local`, NAT lets the nodes share 127.0.0.1.
 
     It must be created before the hosts are opened, while the thread is in the machine's network.
+
+    Attributes:
+        port_forwarder: Forwards `host_services`.
+        nodes_that_see_callers: The nodes to which connections do not appear to come from
+            127.0.0.1. Set them before `open`.
     """
 
-    _hosts: NamespaceHosts
+    hosts: NamespaceHosts
     _isolates_nodes = True
 
     def __init__(
@@ -40,7 +45,8 @@ class NamespaceNetwork(ExternalNetwork):
         super().__init__(config, hosts, nodes)
         settings = self._system.node_settings
         self.shares_localhost = config.hosts == "local" and settings.share_localhost
-        self._port_forwarder = HostServiceForwarder(settings.host_services)
+        self.port_forwarder = HostServiceForwarder(settings.host_services)
+        self.nodes_that_see_callers: set[NodeId] = set()
         self._observed_ports: set[tuple[int, NodeId]] = set()  # Where nodes have listened so far.
         self._nat_lock = asyncio.Lock()
 
@@ -48,14 +54,14 @@ class NamespaceNetwork(ExternalNetwork):
         await super().open(fabric)
         if self.shares_localhost:
             self.direct_addresses = {
-                node: replace(address, address=self._hosts.management_addresses[node])
+                node: replace(address, address=self.hosts.management_addresses[node])
                 for node, address in self.addresses.items()
             }
             await self._install_loopback_nat()
-        await self._port_forwarder.open(self._hosts.netns_fds)
+        await self.port_forwarder.open(self.hosts.netns_fds)
 
     async def close(self) -> None:
-        await self._port_forwarder.close()
+        await self.port_forwarder.close()
 
     async def route_new_ports(self, member: ClusterMember) -> None:
         """Make any additional ports that the node `member` opened reachable through NAT.
@@ -72,7 +78,7 @@ class NamespaceNetwork(ExternalNetwork):
             if member.process is None:  # It may have been killed while this task waited.
                 return
             observed = {(port, CLIENTS) for port in query_listening_ports()}
-            with unshare.in_netns(self._hosts.netns_fd(member.name)):
+            with unshare.in_netns(self.hosts.netns_fd(member.name)):
                 observed |= {(port, member.name) for port in query_listening_ports()}
             if observed <= self._observed_ports:
                 return
@@ -82,12 +88,12 @@ class NamespaceNetwork(ExternalNetwork):
             owners = {port: name for port, name in observed if users[port] == 1 and name != CLIENTS}
             for source in self.routes:
                 extra = {
-                    port: (self._get_host(owner).address, port)
+                    port: (self.get_host(owner).address, port)
                     for port, owner in owners.items()
                     if owner != source
                 }
                 rules = loopback_nat.format_port_map({**extra, **self._build_nat_targets(source)})
-                await run_nft(self._get_host(source), loopback_nat.UPDATE_COMMAND, rules)
+                await run_nft(self.get_host(source), loopback_nat.UPDATE_COMMAND, rules)
             self._observed_ports = observed
 
     async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
@@ -117,7 +123,7 @@ class NamespaceNetwork(ExternalNetwork):
     async def _install_loopback_nat(self) -> None:
         """Let all nodes and clients reach one another at 127.0.0.1."""
         for name in self.routes:
-            host = self._get_host(name)
+            host = self.get_host(name)
             own = [
                 host.address,
                 *([self.direct_addresses[name].address] if name in self.direct_addresses else ()),
@@ -129,7 +135,7 @@ class NamespaceNetwork(ExternalNetwork):
 
     def _hides_sources(self, name: NodeId) -> bool:
         """Return whether the connections to a node appear to come from 127.0.0.1."""
-        return name != CLIENTS
+        return name != CLIENTS and name not in self.nodes_that_see_callers
 
     def _build_nat_targets(self, source: NodeId) -> loopback_nat.PortMap:
         """Return the NAT table for connections that the node `source` makes to 127.0.0.1.
@@ -154,5 +160,6 @@ class NamespaceNetwork(ExternalNetwork):
                     targets[port] = (route.address, route.ports[name])
         return targets
 
-    def _get_host(self, name: NodeId) -> Host:
-        return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]
+    def get_host(self, name: NodeId) -> Host:
+        """Return the host of a node, or of CLIENTS."""
+        return self.hosts.controller_host if name == CLIENTS else self.hosts.by_node[name]

@@ -20,7 +20,7 @@ class SshNetwork(ExternalNetwork):
 
     def to_advertised_address(self, address: NodeAddress) -> NodeAddress:
         """Return a node's address as the programs on the hosts see it."""
-        host = self._hosts.by_node.get(address.name)
+        host = self.hosts.by_node.get(address.name)
         if not isinstance(host, RemoteHost):  # Jobs run on the controller's machine.
             return address
         return replace(
@@ -40,7 +40,7 @@ class SshNetwork(ExternalNetwork):
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
         addresses = super()._assign_addresses()
         for node, private in addresses.items():
-            public = get_public_address(self._hosts.by_node[node])
+            public = get_public_address(self.hosts.by_node[node])
             if public != private.address:
                 addresses[node] = replace(
                     private, address=public, advertised_address=private.address

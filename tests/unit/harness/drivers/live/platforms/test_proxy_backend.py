@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.build import assemble_test, load_built_plan
 from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
-from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
-from weaklink.harness.drivers.live.platforms.backend_selection import select_fabric
+from weaklink.harness.drivers.live.platforms.placement import RunSetup, create_links
 
 PLAN: dict[str, Any] = {
     "system": {
@@ -26,11 +26,15 @@ PLAN: dict[str, Any] = {
 }
 
 
-def test_programs_in_namespaces_get_relays() -> None:
+def test_programs_in_namespaces_get_relays(tmp_path: Path) -> None:
     built = load_built_plan(PLAN | {"hosts": "namespaces"})
-    config = Mock(system=built.system, nemesis=Mock(disturbs=frozenset()))
-    options = LiveOptions(network_backend=NetworkBackend.PROXY)
-    fabric = asyncio.run(select_fabric(config, Mock(kind="namespaces"), options, b"", Mock()))
+    config = assemble_test(built).driver_config
+
+    async def connect() -> object:
+        setup = RunSetup(config, tmp_path)
+        return await create_links(setup, Mock(hosts=Mock(kind="namespaces"), nodes={}))
+
+    fabric = asyncio.run(connect())
     assert isinstance(fabric, TcpRelayFabric)
 
 

@@ -16,6 +16,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.drivers.live.disks import wal
+from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.processes.control_channel import ClockReading
 from weaklink.nemesis.actions import (
     DISK_FULL,
@@ -29,6 +30,7 @@ from weaklink.nemesis.actions import (
     SlowDisk,
     StrobeClock,
 )
+from weaklink.nemesis.runtime.actions import NodeFaults
 
 HostCall = Callable[..., Awaitable[Any]]
 ClockReader = Callable[[], Awaitable[ClockReading]]
@@ -153,3 +155,17 @@ async def discard_unsynced_records(
     fraction = rng.random() if torn else 0.0
     lost: dict[str, int] = await call(wal.discard_unsynced, str(wal_path), torn, fraction)
     return lost
+
+
+async def apply_disk_fault_to(
+    member: ClusterMember, action: DiskAction, node_faults: NodeFaults
+) -> ActionResult:
+    """Apply or heal a node's disk fault. The result says whether a full disk made it exit."""
+    if isinstance(action, FillDisk):
+        node_faults.record(action)  # The node may exit before its host confirms the fault.
+    outcome = await apply_disk_fault(action, member.host.call, Path(member.wal_path))
+    if outcome.evidence.get("refused"):
+        member.write_rejected = True
+        if await member.wait_for_disk_fault_exit():
+            return ActionResult(True, "", {**outcome.evidence, "ended": 1})
+    return outcome

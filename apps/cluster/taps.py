@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Mapping
+from typing import Protocol
 
-from weaklink.apps.cluster.config import ApplicationConfig
 from weaklink.apps.intercept.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.apps.intercept.interception import RequestInterception
 from weaklink.apps.intercept.relay_interception import InterceptingFabric
 from weaklink.apps.intercept.unix_sockets import UnixSocketTable
-from weaklink.apps.services.stubs.calls import SupportsStubCalls
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.links.connections import LOOPBACK, SocketAddress
@@ -18,30 +17,26 @@ from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
 from weaklink.harness.drivers.live.platforms.local.addresses import LocalNetwork
 from weaklink.harness.drivers.live.platforms.namespaces import unshare
 from weaklink.harness.drivers.live.platforms.namespaces.addresses import NamespaceNetwork
-from weaklink.harness.drivers.live.platforms.ssh.addresses import SshNetwork
 from weaklink.harness.history.node_state import NodeId
 
 
-class ApplicationNetwork(ExternalNetwork):
-    """A network in which the controller can intercept requests, and listen in place of a node.
+class NetworkTap(Protocol):
+    """Lets the controller intercept a network's requests, and listen in place of a node.
 
     Attributes:
         can_be_bypassed: Whether nodes can communicate without `interception` seeing it.
     """
 
-    can_be_bypassed = True
-    _config: ApplicationConfig
-    _relays: InterceptingFabric | None
+    can_be_bypassed: bool
 
     @property
     def interception(self) -> RequestInterception:
-        """What intercepts the requests on `routes`, if the run needs that."""
-        assert self._relays is not None, "only TCP relays can intercept requests on these hosts"
-        return self._relays.interception
+        """What intercepts the requests on the network's routes, if the run needs that."""
+        ...
 
     def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor | None:
         """Return a monitor for the nodes of these services, or None if the hosts have none."""
-        return None
+        ...
 
     def bind_in_node(self, node: NodeId, port_name: str) -> socket.socket:
         """Return a socket of the controller that is bound to a node's port, in the node's network.
@@ -49,7 +44,41 @@ class ApplicationNetwork(ExternalNetwork):
         Raises:
             InfrastructureError: If the port is in use.
         """
-        port = self.addresses[node].ports[port_name]
+        ...
+
+    def list_host_names(self, node: NodeId) -> list[str]:
+        """Return the names and IP addresses at which programs may reach a node."""
+        ...
+
+    def identify_peer(self, peer: SocketAddress) -> NodeId | None:
+        """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
+        ...
+
+
+def list_route_addresses(network: ExternalNetwork, node: NodeId) -> list[str]:
+    """Return the IP addresses at which programs may reach a node."""
+    return [LOOPBACK, *(route[node].address for route in network.routes.values())]
+
+
+class RelayTap:
+    """The `NetworkTap` of any network whose connections pass through the controller's relays."""
+
+    can_be_bypassed = True
+
+    def __init__(self, network: ExternalNetwork) -> None:
+        self._network = network
+
+    @property
+    def interception(self) -> RequestInterception:
+        relays = self._network.relays
+        assert isinstance(relays, InterceptingFabric), "only TCP relays can intercept requests"
+        return relays.interception
+
+    def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor | None:
+        return None
+
+    def bind_in_node(self, node: NodeId, port_name: str) -> socket.socket:
+        port = self._network.addresses[node].ports[port_name]
         sock, host = self._create_stub_socket(node)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
@@ -65,63 +94,51 @@ class ApplicationNetwork(ExternalNetwork):
 
     def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
         """Return an unbound socket in a node's network, and the IP address that it must bind."""
-        return socket.socket(), self.addresses[node].address
+        return socket.socket(), self._network.addresses[node].address
 
     def list_host_names(self, node: NodeId) -> list[str]:
-        """Return the names and IP addresses at which programs may reach a node."""
-        return [LOOPBACK, *(route[node].address for route in self.routes.values())]
+        return list_route_addresses(self._network, node)
 
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
-        """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
-        if self._relays is None:
+        relays = self._network.relays
+        if not isinstance(relays, InterceptingFabric):
             return None
-        return self._relays.sources.get(peer[1]) or None
+        return relays.sources.get(peer[1]) or None
 
 
-class LocalApplicationNetwork(LocalNetwork, ApplicationNetwork):
-    """The network of an application whose nodes share the machine's."""
+class LocalTap(RelayTap):
+    """The tap of nodes that share the machine's network, where their ports are reserved."""
+
+    _network: LocalNetwork
 
     def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
-        if node in self._reservations:
-            self._reservations[node].set_bindable(True)
+        self._network.open_ports(node)
         return super()._create_stub_socket(node)
 
 
-class NamespaceApplicationNetwork(NamespaceNetwork, ApplicationNetwork):
-    """The network of an application whose nodes have network namespaces."""
+class NamespaceTap(RelayTap):
+    """The tap of nodes that have network namespaces."""
+
+    _network: NamespaceNetwork
 
     def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor:
+        hosts = self._network.hosts
         nodes = []
-        for node, host in self._hosts.by_node.items():
-            with unshare.in_netns(self._hosts.netns_fd(node)):
+        for node, host in hosts.by_node.items():
+            with unshare.in_netns(hosts.netns_fd(node)):
                 table = UnixSocketTable()
             nodes.append(MonitoredNode(services.get(node, node), host, table))
         return BypassMonitor(
             nodes,
-            relay_address=self._hosts.controller_host.address,
-            host_services=self._port_forwarder.services,
+            relay_address=hosts.controller_host.address,
+            host_services=self._network.port_forwarder.services,
         )
 
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
-        owners = (name for name in self.routes if self._get_host(name).address == peer[0])
+        network = self._network
+        owners = (name for name in network.routes if network.get_host(name).address == peer[0])
         return super().identify_peer(peer) or next(owners, None)
 
     def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
-        with unshare.in_netns(self._hosts.netns_fd(node)):
+        with unshare.in_netns(self._network.hosts.netns_fd(node)):
             return socket.socket(), ""  # The node also has a management address.
-
-    def _hides_sources(self, name: NodeId) -> bool:
-        is_stub = isinstance(self._system.service_of(name), SupportsStubCalls)
-        return super()._hides_sources(name) and not is_stub  # A stub records its callers.
-
-
-class SshApplicationNetwork(SshNetwork, ApplicationNetwork):
-    """The network of an application on remote hosts. Validation rejects stubs and interception."""
-
-
-# The subclass that replaces each of the harness's networks.
-APPLICATION_NETWORKS: Mapping[type[ExternalNetwork], type[ApplicationNetwork]] = {
-    LocalNetwork: LocalApplicationNetwork,
-    NamespaceNetwork: NamespaceApplicationNetwork,
-    SshNetwork: SshApplicationNetwork,
-}
