@@ -6,7 +6,7 @@ using `dependency_graph` and `graph_kernels`. If there is none, `cycle_proof` de
 `proof_statements` finds the reads and writes behind its steps, and `explanation` names the anomaly.
 
 The solver stops at the first cycle. For an invalid history, `cycle_survey` then finds an example of
-each other kind, and `cycle_reduction` makes the examples smaller. `session_guarantees` decides the
+each other kind, and `cycle_selection` makes the examples smaller. `session_guarantees` decides the
 further levels of plain reads and writes. `deletes` handles the reads that find a key absent.
 """
 

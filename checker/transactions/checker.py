@@ -35,7 +35,7 @@ from weaklink.checker.transactions.allowed_anomalies import (
     drop_uncommitted_elements,
     ignore_element_order,
 )
-from weaklink.checker.transactions.cycle_reduction import CycleReducer
+from weaklink.checker.transactions.cycle_selection import CycleSelector
 from weaklink.checker.transactions.cycle_survey import survey_cycles
 from weaklink.checker.transactions.deletes import (
     DeleteResult,
@@ -344,11 +344,11 @@ class TransactionChecker(StagedChecker):
         # An anomalous read must not hide a cycle.
         clean = _reads_from_without_anomalies(consistent) if anomalies else reads_from
         clean_results = check_all_levels(clean, budget, levels) if anomalies else results
-        reducer = CycleReducer(checked, clean)
-        cycles = _explain_cycles(reducer, clean, clean_results, weaker, budget)
+        selector = CycleSelector(checked, clean)
+        cycles = _explain_cycles(selector, clean, clean_results, weaker, budget)
         if cycles and _may_have_other_cycles(clean_results, weaker):
-            cycles += _explain_other_cycles(reducer, checked, clean, cycles, weaker, budget)
-        cycles += reducer.list_other_kinds(cycles)
+            cycles += _explain_other_cycles(selector, checked, clean, cycles, weaker, budget)
+        cycles += selector.list_other_kinds(cycles)
         if LINEARIZABLE_KEYS in self._levels:
             per_key, key_cycles = _check_per_key(consistent, clean_results, budget)
             results[LINEARIZABLE_KEYS] = LevelResult(Verdict.INVALID) if anomalies else per_key
@@ -360,8 +360,8 @@ class TransactionChecker(StagedChecker):
             relation = _reads_from_without_anomalies(view)
             violated = _check_information_flow(relation, results, budget)
             results |= violated
-            reducer = CycleReducer(view, relation)
-            cycles = cycles or _explain_cycles(reducer, relation, violated, weaker, budget)
+            selector = CycleSelector(view, relation)
+            cycles = cycles or _explain_cycles(selector, relation, violated, weaker, budget)
         outcomes = _revise_for_deletes(txns, requested, results, delete_results or {}, budget)
         cycles += _record_delete_results(outcomes, results, data)
         yield self._build_result(txns, results, anomalies, cycles, counts, data, budget)
@@ -570,7 +570,7 @@ def _reads_from_without_anomalies(txns: TransactionTable) -> ReadsFrom:
 
 
 def _explain_cycles(
-    reducer: CycleReducer,
+    selector: CycleSelector,
     reads_from: ReadsFrom,
     results: Mapping[IsolationLevel, LevelResult],
     levels: Collection[IsolationLevel],
@@ -583,7 +583,7 @@ def _explain_cycles(
     """
     violated = {level for level, result in results.items() if result.verdict == Verdict.INVALID}
     cycles = [
-        reducer.explain_cycle(minimize_proof(reads_from, result.proof, level, budget), level)
+        selector.explain_cycle(minimize_proof(reads_from, result.proof, level, budget), level)
         for level, result in results.items()
         if level in levels and result.proof
         if violated.isdisjoint(implied_levels(level)[1:])
@@ -621,7 +621,7 @@ def _may_have_other_cycles(
 
 
 def _explain_other_cycles(
-    reducer: CycleReducer,
+    selector: CycleSelector,
     txns: TransactionTable,
     reads_from: ReadsFrom,
     known: Sequence[Violation],
@@ -633,7 +633,7 @@ def _explain_other_cycles(
         return []
     known_kinds = set(map(get_cycle_kind, known))
     return [
-        reducer.explain_cycle(proof, level)
+        selector.explain_cycle(proof, level)
         for kind, (proof, level) in survey_cycles(txns, reads_from, levels, budget).items()
         if kind not in known_kinds
     ]
@@ -654,7 +654,7 @@ def _check_per_key(
     result = check_level(reads_from, STRICT_SERIALIZABLE, budget)
     proof = result.proof and minimize_proof(reads_from, result.proof, STRICT_SERIALIZABLE, budget)
     return result, [
-        CycleReducer(split, reads_from).explain_cycle(proof, LINEARIZABLE_KEYS)
+        CycleSelector(split, reads_from).explain_cycle(proof, LINEARIZABLE_KEYS)
     ] if proof else []
 
 

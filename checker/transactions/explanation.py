@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable, Sequence
 from itertools import pairwise
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import completion_order
@@ -30,8 +31,8 @@ from weaklink.checker.transactions.isolation_levels import (
 )
 from weaklink.checker.transactions.micro_ops import TransactionTable
 from weaklink.checker.transactions.proof_statements import (
+    ProofOutline,
     ProofWriter,
-    TooManyPremisesError,
     is_append_order,
 )
 from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly
@@ -48,6 +49,24 @@ ANOMALY_NAMES = frozenset(ANOMALY_RULES) | {
     for cycle in ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
     for suffix in ORDER_SUFFIXES
 }
+
+
+class ClassifiedCycle(Struct, frozen=True):
+    """A cycle with its name and size, by which one is chosen before any is described.
+
+    Attributes:
+        proof: The cycle and its justification.
+        level: An isolation level that it violates.
+        steps: The steps to show, from the earliest call on.
+        kind: The anomaly's name and pattern.
+        outline: What its description will state, or None if that would be too long.
+    """
+
+    proof: CycleProof
+    level: IsolationLevel
+    steps: list[ProofStep]
+    kind: tuple[str, str]
+    outline: ProofOutline | None
 
 
 class AnomalyExplainer:
@@ -85,18 +104,28 @@ class AnomalyExplainer:
         """Whether the explanation relies on the list that some append extended."""
         return self._writer.uses_implied_reads
 
-    def explain_cycle(
+    def prepare_cycle(
         self, proof: CycleProof, level: IsolationLevel, readers: Collection[int] | None = None
-    ) -> Violation:
-        """Describe a dependency cycle that violates `level`.
+    ) -> ClassifiedCycle:
+        """Classify a dependency cycle that violates `level`, and outline its proof.
 
         `readers` are the transactions whose lists may show an order. The default is all.
         """
         cycle = proof.simplified_cycle(self._writer.is_evident)
         first = min(range(len(cycle)), key=lambda i: self._txns.call[cycle[i].source])
-        proof_steps = [*cycle[first:], *cycle[:first]]  # Start with the earliest call.
+        proof_steps = [*cycle[first:], *cycle[:first]]
         steps = list(map(self._classify_step, proof_steps))
-        anomaly, pattern = self.classify_cycle(steps, level)
+        outline = self._writer.outline_cycle(proof_steps, readers)
+        return ClassifiedCycle(proof, level, steps, self.classify_cycle(steps, level), outline)
+
+    def explain_cycle(self, proof: CycleProof, level: IsolationLevel) -> Violation:
+        """Describe a dependency cycle that violates `level`, as it is."""
+        return self.describe_cycle(self.prepare_cycle(proof, level))
+
+    def describe_cycle(self, cycle: ClassifiedCycle) -> Violation:
+        """Write the sentences of a cycle."""
+        steps = cycle.steps
+        anomaly, pattern = cycle.kind
         rule = _choose_cycle_rule(anomaly, pattern, steps)
         suspects = [step.source for step in steps if step.kind == "rw"]
         if rule == READ_BEFORE_WRITE:
@@ -106,12 +135,11 @@ class AnomalyExplainer:
         calls = map(self._txns.get_call, suspects or [step.source for step in steps])
         culprit = max(calls, key=completion_order)
         violation = _make_violation(
-            anomaly, pattern, rule, level, culprit, is_plain=self._txns.is_plain
+            anomaly, pattern, rule, cycle.level, culprit, is_plain=self._txns.is_plain
         )
-        try:
-            violation = self._add_proof(violation, self._writer.state_cycle(proof_steps, readers))
-        except TooManyPremisesError:
-            return self._add_transactions(violation, proof)
+        if cycle.outline is None:
+            return self._add_transactions(violation, cycle.proof)
+        violation = self._add_proof(violation, self._writer.state_cycle(cycle.outline))
         note = ""
         if pattern == "lost-write":
             note = self._writer.describe_lost_append(self._list_unread_appends(steps)[0])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaklink.checker.base.minimize import minimize_subset
-from weaklink.checker.interface import CheckBudget
+from weaklink.checker.interface import CheckBudget, Verdict
 from weaklink.checker.transactions.cycle_proof import CycleProof
 from weaklink.checker.transactions.isolation_levels import SESSION_LEVELS, IsolationLevel
 from weaklink.checker.transactions.reads_from import ReadsFrom
@@ -30,13 +30,17 @@ def minimize_proof(
     of the transactions. The result may not be minimal if the budget runs out, or if the proof has
     more than MAX_TXNS_TO_MINIMIZE transactions.
     """
+    acyclic: list[set[int]] = []  # No subset of these has a cycle either.
 
     def is_sufficient(subset: list[int]) -> bool:
         nonlocal proof
         kept = proof.transactions().intersection(subset)
-        if kept != proof.transactions() and not budget.exceeded_limit():
-            part = reads_from.restrict_to(sorted(kept))
-            proof = check_any_level(part, level, budget).proof or proof
+        may_have_cycle = len(kept) > 1 and not any(kept <= txns for txns in acyclic)
+        if may_have_cycle and kept != proof.transactions() and not budget.exceeded_limit():
+            result = check_any_level(reads_from.restrict_to(sorted(kept)), level, budget)
+            proof = result.proof or proof
+            if result.verdict == Verdict.VALID:
+                acyclic.append(kept)
         return proof.transactions() <= kept
 
     # Try to remove the latest transactions first.

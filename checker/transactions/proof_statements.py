@@ -10,6 +10,7 @@ from collections.abc import Collection, Hashable, Iterable, Sequence
 from typing import Any
 
 import numpy as np
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.proof.proof import CONFLICT, Citation, ProofEdge
@@ -26,8 +27,20 @@ from weaklink.harness.history.values import value_key
 MAX_PREMISES = 100  # A proof by search can have exponentially many.
 
 
-class TooManyPremisesError(Exception):
-    """A proof has more than MAX_PREMISES premises."""
+class ProofOutline(Struct, frozen=True):
+    """What the proof of a cycle will state, before any sentence is written.
+
+    Attributes:
+        steps: The steps of the cycle in sequence, and then their premises.
+        cycle_length: The number of steps of the cycle.
+        premises: For each step, the indices of its premises.
+        txns: The transactions of the steps, and those whose lists show the order of appends.
+    """
+
+    steps: list[ProofStep]
+    cycle_length: int
+    premises: list[set[int]]
+    txns: set[int]
 
 
 class ProofWriter:
@@ -48,15 +61,12 @@ class ProofWriter:
         self.uses_implied_reads = False
         self._witnesses: set[int] = set()  # The transactions whose list reads a proof may cite.
 
-    def state_cycle(
+    def outline_cycle(
         self, cycle: Sequence[ProofStep], readers: Collection[int] | None = None
-    ) -> list[ProofEdge]:
-        """Return a statement for each step of `cycle`, followed by those of their premises.
+    ) -> ProofOutline | None:
+        """Collect the premises of `cycle`, or return None if there are more than MAX_PREMISES.
 
         `readers` are the transactions whose lists may show an order. The default is all.
-
-        Raises:
-            TooManyPremisesError: If there are more than MAX_PREMISES premises.
         """
         steps = list(cycle)
         indices = {_identify_step(step): index for index, step in enumerate(steps)}
@@ -69,17 +79,22 @@ class ProofWriter:
                     steps.append(premise)
             premise_indices.append({indices[_identify_step(premise)] for premise in premises})
             if len(steps) > len(cycle) + MAX_PREMISES:
-                raise TooManyPremisesError
-        self._witnesses = self._choose_witnesses(steps, readers)
+                return None
+        return ProofOutline(
+            steps, len(cycle), premise_indices, self._choose_witnesses(steps, readers)
+        )
 
-        for step in cycle:
+    def state_cycle(self, outline: ProofOutline) -> list[ProofEdge]:
+        """Return a statement for each step of an outline."""
+        self._witnesses = outline.txns
+        for step in outline.steps[: outline.cycle_length]:
             self._name(step.source)
         statements = []
-        for index, step in enumerate(steps):
+        for index, step in enumerate(outline.steps):
             statement = replace(
                 self._state_step(step),
-                premises=tuple(sorted(premise_indices[index])),
-                is_premise=index >= len(cycle),
+                premises=tuple(sorted(outline.premises[index])),
+                is_premise=index >= outline.cycle_length,
             )
             if self._rests_on_guess(step):
                 prefix = "suppose that" if step.rule == "guess" else "in the supposed order,"

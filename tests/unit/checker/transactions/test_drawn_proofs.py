@@ -21,7 +21,7 @@ from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_anomalies import CASES, check_history
 from tests.unit.checker.transactions.test_known_anomalies import parse_sessions
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.transactions import cycle_reduction, proof_statements
+from weaklink.checker.transactions import cycle_selection, proof_statements
 from weaklink.checker.transactions.isolation_levels import LEVELS, REPEATABLE_READ
 from weaklink.harness.history.history import History
 from weaklink.harness.report.proof_view import ProofView
@@ -174,7 +174,7 @@ def test_lost_update_needs_no_reader_if_both_writers_read_the_key() -> None:
 
 
 def test_oracle_finds_a_smaller_cycle(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cycle_reduction, "MAX_TRANSACTIONS", 0)
+    monkeypatch.setattr(cycle_selection, "MAX_TRANSACTIONS", 0)
     history = txn_history(
         list_txn(0, 0, 9, "rx ax1"), list_txn(1, 0, 9, "rx ax2"), list_txn(2, 10, 11, "rx12")
     )

@@ -1,8 +1,8 @@
-"""Replace a dependency cycle by a smaller one that the same transactions show.
+"""Choose the smallest cycle that the transactions of a violation show, and describe only that.
 
 The solver and the survey use only the dependencies between neighboring versions of a key. A reader
 of the graph sees more: a list that lacks an append precedes that append, whatever lies between
-them. This module searches the transactions of an explanation for cycles of such *direct* steps:
+them. This module searches the transactions of a proof for cycles of such *direct* steps:
 
 - *wr*: the target read the source's version of a key.
 - *ww*: a list that one of them read has the source's append, and not after the target's.
@@ -10,7 +10,7 @@ them. This module searches the transactions of an explanation for cycles of such
   or a version whose writer precedes the target by one wr, session or time step.
 - *session* and *time*, if the level includes that order.
 
-A smaller cycle of the same kind replaces the explanation. One of another kind is another anomaly,
+A smaller cycle of the same kind is described instead. One of another kind is another anomaly,
 and the report gets an example of that kind too. Neither affects a verdict.
 
 Fewer transactions may still be invalid in two ways. A read may be an anomaly by itself: it is
@@ -22,7 +22,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from itertools import islice, permutations
+from itertools import islice, pairwise, permutations, product
+from math import inf
 
 import numpy as np
 from msgspec.structs import replace
@@ -30,7 +31,11 @@ from msgspec.structs import replace
 from weaklink.checker.base.violation import Violation
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.cycle_survey import Cycle, classify_shape
-from weaklink.checker.transactions.explanation import AnomalyExplainer, get_cycle_kind
+from weaklink.checker.transactions.explanation import (
+    AnomalyExplainer,
+    ClassifiedCycle,
+    get_cycle_kind,
+)
 from weaklink.checker.transactions.isolation_levels import (
     LINEARIZABLE_KEYS,
     NO_ORDER,
@@ -43,12 +48,12 @@ from weaklink.checker.transactions.micro_ops import INITIAL_WRITER, Column, Tran
 from weaklink.checker.transactions.proof_statements import ProofWriter
 from weaklink.checker.transactions.reads_from import ReadsFrom
 
-MAX_TRANSACTIONS = 12  # A larger explanation is kept as it is.
-MAX_PATHS = 5000
+MAX_TRANSACTIONS = 12  # A larger proof is kept as it is.
+MAX_CIRCUITS = 5000  # Of one length.
 MAX_CYCLES = 50
 
 
-class CycleReducer:
+class CycleSelector:
     """Explains the cycles of one history with as few transactions as it can.
 
     For LINEARIZABLE_KEYS, the transactions must have been split by key.
@@ -57,44 +62,58 @@ class CycleReducer:
     def __init__(self, txns: TransactionTable, reads_from: ReadsFrom) -> None:
         self._txns = txns
         self._reads_from = reads_from
-        self._contained: dict[tuple[str, str], Violation] = {}
+        self._contained: dict[tuple[str, str], ClassifiedCycle] = {}
 
     def explain_cycle(self, proof: CycleProof, level: IsolationLevel) -> Violation:
         """Describe a cycle that violates `level`, or a smaller one of the same kind within it."""
+        return AnomalyExplainer(self._txns).describe_cycle(self._select_cycle(proof, level))
+
+    def list_other_kinds(self, reported: Sequence[Violation]) -> list[Violation]:
+        """Describe an example of each kind that lay within a cycle, and is not among `reported`."""
+        known = set(map(get_cycle_kind, reported))
+        return [
+            AnomalyExplainer(self._txns).describe_cycle(cycle)
+            for kind, cycle in self._contained.items()
+            if kind not in known
+        ]
+
+    def _select_cycle(self, proof: CycleProof, level: IsolationLevel) -> ClassifiedCycle:
+        """Return the smallest cycle of the proof's kind, and remember those of other kinds."""
         explainer = AnomalyExplainer(self._txns)
-        violation = explainer.explain_cycle(proof, level)
-        mentioned = explainer.mentioned
-        is_smallest = len(mentioned) == len(violation.edges) == 2
-        if is_smallest or not violation.edges or len(mentioned) > MAX_TRANSACTIONS:
-            return violation
+        best = explainer.prepare_cycle(proof, level)
+        if best.outline is None:
+            return best
+        members = best.outline.txns
+        is_smallest = len(members) == len(best.outline.steps) == 2
+        if is_smallest or len(members) > MAX_TRANSACTIONS:
+            return best
 
         checked = STRICT_SERIALIZABLE if level == LINEARIZABLE_KEYS else level
-        graph = _DirectDependencies(self._txns, self._reads_from, mentioned, checked)
+        graph = _DirectDependencies(self._txns, self._reads_from, members, checked)
         for cycle in islice(graph.find_cycles(), MAX_CYCLES):
             kind, weakest = classify_shape(self._txns, self._reads_from, cycle)
             if weakest not in implied_levels(checked):
                 continue
             premises = [premise for step in cycle for premise in step.premises]
             smaller = CycleProof(cycle, (*premises, *cycle))
-            if kind == get_cycle_kind(violation):
-                candidate = AnomalyExplainer(self._txns).explain_cycle(smaller, level, mentioned)
-                if get_cycle_kind(candidate) == kind:
-                    violation = min(violation, candidate, key=_measure_size)
+            if kind == best.kind:
+                candidate = explainer.prepare_cycle(smaller, level, members)
+                if candidate.kind == kind:
+                    best = min(best, candidate, key=self._measure_size)
             else:
-                other = AnomalyExplainer(self._txns).explain_cycle(smaller, weakest, mentioned)
-                if len(other.op_names) < len(mentioned):
+                other = explainer.prepare_cycle(smaller, weakest, members)
+                txn_count, _ = self._measure_size(other)
+                if txn_count < len(members):
                     known = self._contained.get(kind, other)
-                    self._contained[kind] = min(known, other, key=_measure_size)
-        return violation
+                    self._contained[kind] = min(known, other, key=self._measure_size)
+        return best
 
-    def list_other_kinds(self, reported: Sequence[Violation]) -> list[Violation]:
-        """Return an example of each kind that lay within a cycle, and is not among `reported`."""
-        known = set(map(get_cycle_kind, reported))
-        return [cycle for kind, cycle in self._contained.items() if kind not in known]
-
-
-def _measure_size(violation: Violation) -> tuple[int, int]:
-    return len(violation.op_names), len(violation.edges)
+    def _measure_size(self, cycle: ClassifiedCycle) -> tuple[float, float]:
+        """Count the transactions and the steps to show. The parts of a transaction count once."""
+        if cycle.outline is None:
+            return inf, inf
+        recorded = {self._txns.invoke_index[txn] for txn in cycle.outline.txns}
+        return len(recorded), len(cycle.outline.steps)
 
 
 class _DirectDependencies:
@@ -168,18 +187,16 @@ class _DirectDependencies:
 
     def find_cycles(self) -> Iterator[Cycle]:
         """Yield each cycle once, shortest first."""
-        paths: list[Cycle] = [
-            (step,)
-            for (source, target), steps in self._steps.items()
-            if source < target
-            for step in steps.values()
-        ]
-        for path in islice(paths, MAX_PATHS):  # The loop appends longer paths.
-            first = path[0].source
-            last = path[-1].target
-            for step in self._steps[last, first].values():
-                yield (*path, step)
-            visited = {step.target for step in path}
-            for txn in self._members:
-                if txn > first and txn not in visited:
-                    paths.extend((*path, step) for step in self._steps[last, txn].values())
+        import networkx as nx
+
+        graph: nx.DiGraph[int] = nx.DiGraph([pair for pair, steps in self._steps.items() if steps])
+        for length in range(2, len(graph) + 1):
+            circuits = (txns for txns in nx.simple_cycles(graph, length) if len(txns) == length)
+            for txns in sorted(map(_start_at_lowest, islice(circuits, MAX_CIRCUITS))):
+                pairs = pairwise([*txns, txns[0]])
+                yield from product(*(self._steps[pair].values() for pair in pairs))
+
+
+def _start_at_lowest(circuit: list[int]) -> list[int]:
+    first = circuit.index(min(circuit))
+    return circuit[first:] + circuit[:first]
