@@ -14,12 +14,15 @@ import pytest
 
 from tests.integration.verdicts.sabotage import cases, test_broken_operations
 from tests.integration.verdicts.sabotage.broken_operations import Defect
+from tests.support.builders.histories import build_history, ok_op
 from tests.support.mutations import MUTATIONS
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from tests.unit.checker.linearizability import test_oracle
+from tests.unit.checker.linearizability.prove import test_cycle
 from tests.unit.workloads import test_mutations
-from weaklink import MODELS, workloads
+from weaklink import MODELS, check, workloads
+from weaklink.checker.linearizability.prove.objects import registry as object_registry
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -98,7 +101,7 @@ def test_workload_needs_only_a_module_a_registration_and_two_rows(
 def test_model_needs_only_a_module_and_a_registration(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    source, registration, test = read_code_blocks("Adding a model")
+    source, registration, test, *_ = read_code_blocks("Adding a model")
     (model,) = eval(registration, {"max_register": install_module(source, monkeypatch)})
     monkeypatch.setitem(MODELS, model.name, model)
 
@@ -106,6 +109,25 @@ def test_model_needs_only_a_module_and_a_registration(
     test_oracle.test_every_algorithm_agrees_with_brute_force(model.name, seeds)
     option = next(param for param in inspecting.check.params if param.name == "model")
     assert model.name in option.help
+
+
+def test_graph_of_a_model_needs_only_a_module_and_a_registration(
+    monkeypatch: pytest.MonkeyPatch, seeds: Seeds
+) -> None:
+    model_source, *_, source, registration = read_code_blocks("Adding a model")
+    model = install_module(model_source, monkeypatch).MaxRegisterModel
+    monkeypatch.setitem(MODELS, model.name, model)
+    writes = [ok_op(0, 1, 0, "write", 5), ok_op(2, 3, 0, "write", 3)]
+    history = build_history(*writes, ok_op(4, 5, 1, "read", 3))
+    assert not check(history, model.name).anomalies[0].proof.cycle
+
+    kinds = eval(f"({registration})", {"max_registers": install_module(source, monkeypatch)})
+    monkeypatch.setattr(object_registry, "OBJECT_KINDS", (*object_registry.OBJECT_KINDS, *kinds))
+    assert [edge.reason for edge in check(history, model.name).anomalies[0].proof.cycle] == [
+        "A finished 3 ms before B began.",
+        "B returned 3, but A wrote 5.",
+    ]
+    test_cycle.test_linearizable_history_has_no_cycle(model.name, seeds)
 
 
 def test_task_and_spelling_need_only_an_entry(monkeypatch: pytest.MonkeyPatch) -> None:
