@@ -161,7 +161,7 @@ def _write_plan(name: str, guarantee: Guarantee, assignments: Sequence[str]) -> 
     options = _to_plain_data(guarantee.system_options)
     system = _construct_system(name, options, assignments, guarantee.cluster_sizes)
     sizes = guarantee.cluster_sizes or system.capabilities.cluster_sizes or (DEFAULT_NODES,)
-    document = {
+    document: dict[str, Any] = {
         "name": re.sub(r"[^\w.]+", "-", f"{short_name(name).lower()}-{guarantee.label}"),
         "title": guarantee.label,
         "description": f"The guarantee's source: {guarantee.source}" if guarantee.source else "",
