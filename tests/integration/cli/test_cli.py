@@ -819,6 +819,21 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     assert anomaly["verified"] and anomaly["kind"] and len(anomaly["counterexample"]) <= 6
 
 
+def test_check_as_json_adds_the_minimal_proof(capsys: Output) -> None:
+    """The cycle needs only the last write of 1. The minimal proof needs the responses of both."""
+    steps = [("write", 1), ("write", 1), ("write", 2), ("read", 1)]
+    events = [
+        json.dumps({"process": 0, "type": type_, "f": f, "value": value})
+        for f, value in steps
+        for type_ in ("invoke", "ok")
+    ]
+    Path("stale.jsonl").write_text("\n".join(events) + "\n")
+    assert main(["check", "stale.jsonl", "--model", "register", "--json"]) == 1
+    (anomaly,) = json.loads(capsys.readouterr().out)["anomalies"]
+    assert [op["index"] for op in anomaly["counterexample"]] == [2, 4, 6]
+    assert [op["index"] for op in anomaly["minimal_proof"]["counterexample"]] == [0, 2, 4, 6]
+
+
 def test_check_rejects_plot_path_that_is_not_a_directory(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
     command = ["check", "stale.jsonl", "--model", "register", "--plot-dir"]
