@@ -68,7 +68,7 @@ class ApplicationWorkload:
         self.clients: ClientProvider = (
             OperationClients(system, requests, login, declarations) if requests else system
         )
-        self._queries = QueryExecutor(system, login, headers)
+        self._queries = QueryExecutor(system, login, headers, declarations.ok_on)
         self._python: PythonRuntime | None = None
         if code:
             from weaklink.apps.services.workload.users import runtime

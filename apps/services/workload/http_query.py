@@ -88,7 +88,9 @@ async def fetch_pages(
             if target := _find_slash_redirect(raw):
                 raw, page = await session.send(http, query, {**request, "url": target})
 
-            outcome = classify_response(query, page, is_success=raw.is_success)
+            # RFC 9110, section 15.3.3: such a response describes the request, and not its result.
+            has_result = raw.is_success and raw.status_code != httpx.codes.ACCEPTED
+            outcome = classify_response(query, page, is_success=has_result)
             is_absent = outcome is None and page.status in NOT_FOUND_STATUSES
             if merged is None and (is_absent or outcome is DeclaredOutcome.NOT_FOUND):
                 return None
@@ -200,4 +202,7 @@ def _status_error(raw: httpx.Response, page: ServiceResponse) -> QueryError:
             "`workload.login`"
         )
         return QueryError(message, QueryFailure.SERVED)
+    if raw.status_code == httpx.codes.ACCEPTED:
+        message += ", which has no result yet; if it has one, add `ok_on: 202` to the query"
+        return QueryError(message, QueryFailure.UNSERVED, page.status)
     return QueryError.from_status(f"{message}: {page.excerpt()}", page.status)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import closing
+from http import HTTPStatus
 from typing import Any
 
 import httpx
@@ -73,11 +74,16 @@ class QueryExecutor:
     """Sends the queries of one run. They share a login at each replica, and SQL connections."""
 
     def __init__(
-        self, system: MultiServiceSystem, login: LoginStep, headers: Mapping[str, str] | None = None
+        self,
+        system: MultiServiceSystem,
+        login: LoginStep,
+        headers: Mapping[str, str] | None = None,
+        ok_on: Collection[int] = (),
     ) -> None:
         self._system = system
         self._login = login
         self._headers = headers or {}
+        self._trusts_accepted = HTTPStatus.ACCEPTED in ok_on  # The workload declares it.
         self._sessions: dict[int, SessionKeeper] = {}
         self._idle_sessions: IdleSqlSessions = {}
 
@@ -115,6 +121,8 @@ class QueryExecutor:
         while len(self._idle_sessions) > MAX_IDLE_SQL_SESSIONS:
             self._idle_sessions.pop(next(iter(self._idle_sessions))).close()
         query = add_default_headers(query, self._headers)
+        if self._trusts_accepted and not query.ok_if:
+            query = replace(query, ok_on=(*query.ok_on, HTTPStatus.ACCEPTED))
         return await send_query(
             query, resolve, placeholders, self._idle_sessions, self._sessions[replica]
         )

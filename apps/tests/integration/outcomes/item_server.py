@@ -26,7 +26,9 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         last = self.path.rpartition("/")[2]
-        if not last.isdecimal():
+        if sys.argv[2] == "deferred-list":
+            self.reply(202, [])
+        elif not last.isdecimal():
             self.reply(200, ITEMS)
         elif int(last) in ITEMS:
             self.reply(200, {"id": int(last)})

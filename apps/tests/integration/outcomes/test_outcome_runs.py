@@ -114,6 +114,13 @@ def test_write_that_is_dropped_after_a_202_is_lost_only_if_declared(
     assert list_problems(result) == {"stored": "invalid"}
 
 
+@pytest.mark.usefixtures("skip_reports")
+def test_list_that_comes_with_a_202_lacks_items_only_if_declared(tmp_path: Path) -> None:
+    assert list_problems(run(tmp_path, "deferred-list", {"read": WRITE})) == {"stored": "unknown"}
+    result = run(tmp_path, "deferred-list", {"read": WRITE}, {"ok_on": 202})
+    assert list_problems(result) == {"stored": "invalid"}
+
+
 def test_write_named_read_may_take_effect_without_a_response(tmp_path: Path) -> None:
     fault = {"fault": "http", "effect": "lose-reply", "at": "500ms", "duration": "500ms"}
     result = run(tmp_path, "correct", {"read": WRITE}, nemesis=[fault])

@@ -19,6 +19,7 @@ from tests.support.builders.programs import option_errors
 from weaklink.apps.services.op_templates import parse_custom_operations
 from weaklink.apps.services.operation_report import get_operation_report
 from weaklink.apps.services.properties.query_types import QueryResult
+from weaklink.apps.services.workload.http_query import QueryError
 from weaklink.apps.services.workload.login import SessionKeeper
 from weaklink.apps.services.workload.operations import ServiceClient
 from weaklink.apps.services.workload.queries import send_query
@@ -390,6 +391,7 @@ def test_sql_query_returns_rows_or_the_selected_part(database: FakeDatabase) -> 
         ({}, http(200, "1e5"), QueryResult("1e5", is_text=True)),
         ({}, http(200, "5", **{"Content-Type": "application/json"}), QueryResult(5)),
         ({}, http(410), QueryResult(None, not_found=True)),
+        ({"ok_on": 202}, http(202, "done"), QueryResult("done", is_text=True)),
         (
             {"not_found_if": {"equals": "none"}},
             http(200, "none"),
@@ -406,6 +408,12 @@ def test_sql_query_returns_rows_or_the_selected_part(database: FakeDatabase) -> 
 )
 def test_http_query_result(keys: Any, response: bytes, result: QueryResult) -> None:
     assert run_query({"get": "/", **keys}, response) == result
+
+
+def test_accepted_query_is_not_an_empty_result() -> None:
+    with pytest.raises(QueryError, match="add `ok_on: 202`") as error:
+        run_query({"get": "/"}, http(202, []))
+    assert error.value.status == 202
 
 
 def test_missing_key_in_a_query_is_not_an_empty_result() -> None:
