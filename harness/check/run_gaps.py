@@ -83,6 +83,7 @@ def find_unchecked_reads(plan: Plan, history: History) -> Iterator[Gap]:
         yield Gap(
             GapCode.READS_NOT_CHECKED,
             describe_unparsed_reads(unexplained),
-            "The system may have returned damaged data. If the response is correct, have the "
-            "client classify it as a value or as an error.",
+            "The system may have returned damaged data. If the response is an error, declare it "
+            "under `client`, as in `unknown_if: {contains: ERR}`. If it is a value, make the "
+            "client's `read` accept it.",
         )

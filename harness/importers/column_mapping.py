@@ -14,7 +14,7 @@ from weaklink.harness.history.op import OK, OP_TYPES
 DEFAULT_COLUMN_NAMES = {
     "process": ("process", "process_id", "client", "client_id", "worker"),
     "phase": ("phase", "kind", "event", "type"),
-    "f": ("f", "op", "operation", "input.op", "kind", "action"),
+    "f": ("f", "op", "operation", "input.op", "kind", "action", "method"),
     "key": ("key", "input.key"),
     "value": ("value", "input", "input.value"),
     "old": ("old", "expected"),
@@ -31,6 +31,7 @@ DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 # Fields that few checkers read. JSON and EDN supply them by these names, and CSV only by a pair.
 OPTIONAL_FIELDS = ("session", "seq", "position", "observed", *DETAIL_FIELDS)
 MAPPED_FIELDS = (*DEFAULT_COLUMN_NAMES, *OPTIONAL_FIELDS)
+DURATION_HINT = ". If rows have a time and a duration, first compute a start and an end from them"
 GUESSED_UNIT_NOTE = "no unit is given: assuming"
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 

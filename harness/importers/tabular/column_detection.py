@@ -7,6 +7,7 @@ import shlex
 
 from weaklink.harness.importers.column_mapping import (
     DEFAULT_COLUMN_NAMES,
+    DURATION_HINT,
     MAPPED_FIELDS,
     OPTIONAL_FIELDS,
     ColumnMapping,
@@ -17,6 +18,12 @@ from weaklink.harness.importers.tabular.op_kinds import READ_OPS
 from weaklink.harness.importers.tabular.table import HistoryTable, normalize_column_name
 from weaklink.harness.importers.unused_fields import select_unused_fields
 
+_REQUIRED_CONTENTS = {
+    "f": "the name of each operation, such as read or write",
+    "process": "the client of each operation",
+    "start": "the time at which each operation began",
+    "end": "the time at which each operation ended",
+}
 _COMPLETION_WORDS = frozenset({"return", "response", "complete", "completion", "end"})
 _OUTCOME_NAME = re.compile(
     r"(^|[_.])"
@@ -83,7 +90,8 @@ def _find_columns(table: MappedTable) -> None:
     for field in required:
         if field not in columns:
             raise table.table_error(
-                f"cannot find the `{field}` column. Specify it with --columns {field}=NAME"
+                f"cannot find the `{field}` column, with {_REQUIRED_CONTENTS[field]}. Specify it "
+                f"with --columns {field}=NAME{DURATION_HINT if field in ('start', 'end') else ''}"
             )
     if "start" in columns:
         columns.pop("time", None)
@@ -129,7 +137,7 @@ def _can_hold_field(table: MappedTable, field: str, name: str) -> bool:
     if table.mapping.fallback_type and "type" not in table.mapping.settings:
         raise table.table_error(
             f"cannot tell whether {name!r} has outcomes or returned values, because * matches "
-            f"both. Use --columns type={name} or output={name}"
+            f"both. Use --columns {shlex.quote(f'type={name}')} or {shlex.quote(f'output={name}')}"
         )
     return all(is_null(cell) or table.translate_type(cell) for _, cell in results)
 
@@ -164,10 +172,11 @@ def reject_possible_outcomes(table: MappedTable) -> None:
     if names:
         candidates = " or ".join(map(repr, names))
         name = names[0] if len(names) == 1 else "NAME"
+        as_type, as_error = (shlex.quote(f"{field}={name}") for field in ("type", "error"))
         ignore = shlex.quote(",".join(f"ignore={name}" for name in names))
         raise table.table_error(
             f"cannot tell whether {candidates} is the outcome of an operation. If it is, use "
-            f"--columns type={name}, or error={name} if it is empty after a success. Otherwise, "
+            f"--columns {as_type}, or {as_error} if it is empty after a success. Otherwise, "
             f"use --columns {ignore}"
         )
 
@@ -181,7 +190,7 @@ def _note_columns(table: MappedTable) -> None:
     ]
     remarks = []
     if guessed:
-        remarks.append(f"guessed the column mapping: --columns {','.join(guessed)}")
+        remarks.append(f"guessed the column mapping: --columns {shlex.quote(','.join(guessed))}")
     if unused := list_unused_columns(table):
         remarks.append(f"unused columns: {', '.join(unused)}")
     if remarks:

@@ -12,7 +12,12 @@ from weaklink.harness.base.errors import HistoryError, truncate_middle
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields, ProcessId
 from weaklink.harness.history.values import values_equal
-from weaklink.harness.importers.column_mapping import DETAIL_FIELDS, OPTIONAL_FIELDS, ColumnMapping
+from weaklink.harness.importers.column_mapping import (
+    DETAIL_FIELDS,
+    DURATION_HINT,
+    OPTIONAL_FIELDS,
+    ColumnMapping,
+)
 from weaklink.harness.importers.table_cells import is_empty, is_null, parse_boolean
 from weaklink.harness.importers.tabular.column_detection import (
     list_unused_columns,
@@ -141,8 +146,8 @@ class TableEvents:
                 raise table.row_error(
                     row,
                     "a completion has no invocation. If each row is a whole operation, use "
-                    "--columns start=NAME,end=NAME. If it has a time and a duration, compute those "
-                    f"two columns first. Available columns: {', '.join(table.column_names)}",
+                    f"--columns start=NAME,end=NAME{DURATION_HINT}. Available columns: "
+                    f"{', '.join(table.column_names)}",
                 )
             call_row, sent, argument = pending.pop(process)
             error = errors[row]

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.op import INFO, INVOKE, ProcessId
+from weaklink.harness.importers.column_mapping import DURATION_HINT
 from weaklink.harness.importers.missing_fields import NO_PROCESSES_NOTE
 from weaklink.harness.importers.tabular.mapped_table import NON_CLIENTS, MappedTable
 from weaklink.harness.importers.tabular.table import take_rows
@@ -164,7 +165,7 @@ def _schedule_operations(
         start = starts[row]
         end = ends[row]
         if end is not None and end < start:
-            raise table.row_error(row, "the operation ends before it starts")
+            raise table.row_error(row, f"the operation ends before it starts{DURATION_HINT}")
         previous = last_completion.get(process)
         if previous and times[previous] > start and process not in NON_CLIENTS:
             if types[previous] != INFO:

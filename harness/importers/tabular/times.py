@@ -98,6 +98,7 @@ def _read_time_column(table: MappedTable, field: str, unit: int) -> list[Any]:
         if time is None and not (field == "end" and is_null(cell)):
             raise table.row_error(
                 row,
-                f"{table.field_columns[field]} is {cell!r}: expected a number or an ISO 8601 time",
+                f"{table.field_columns[field]} is {cell!r}: expected a number or an ISO 8601 time. "
+                "If a spreadsheet saved the file, it may have shortened the times",
             )
     return times

@@ -214,9 +214,10 @@ def test_values_can_be_read_as_strings() -> None:
         (
             "a,b,c\n1,2,3",
             "",
-            "h:1: cannot find the `f` column. Specify it with --columns f=NAME. "
-            "Available columns: a, b",
+            "Specify it with --columns f=NAME. Available columns: a, b",
         ),
+        ("method,at,took\nGET,1,2", "", "start=NAME. If rows have a time and a duration"),
+        ("op,value,start,end,HTTP Status\nread,1,1,2,200", "", "--columns 'type=HTTP Status', or"),
         ("op,body,output,start,end\nwrite,1,,1,2", "", "If it is, use --columns value=body"),
         ("op,value,got,start,end\nread,,1,1,2", "", "If it is, use --columns output=got"),
         (
