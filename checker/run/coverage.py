@@ -18,7 +18,7 @@ from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.thresholds import describe_timeouts
 from weaklink.harness.analysis.fault_traffic import (
     FaultTraffic,
-    Period,
+    TimeSpan,
     find_main_periods,
     merge_fault_periods,
 )
@@ -122,7 +122,7 @@ class CoverageChecker:
         self,
         traffic: FaultTraffic,
         faults: Sequence[FaultInterval],
-        periods_by_kind: Mapping[str, Sequence[Period]],
+        periods_by_kind: Mapping[str, Sequence[TimeSpan]],
     ) -> list[Gap]:
         """Return the gaps of the kinds of fault that gave the system a chance to serve."""
         kinds = {fault.kind for fault in faults if _permits_service(fault, self._nodes)}
@@ -132,7 +132,9 @@ class CoverageChecker:
         periods = merge_fault_periods(fault for fault in faults if fault.kind in tolerable)
         return list(_find_stopped_operations(traffic, periods))
 
-    def _list_periods_with_quorum(self, faults: Sequence[FaultInterval]) -> dict[str, list[Period]]:
+    def _list_periods_with_quorum(
+        self, faults: Sequence[FaultInterval]
+    ) -> dict[str, list[TimeSpan]]:
         """Return the periods of each kind of fault, unless it always took the quorum away."""
         losses = find_quorum_losses(faults, self._nodes)
         return {
@@ -156,7 +158,7 @@ def _mostly_lacks_quorum(fault: FaultInterval, losses: Sequence[QuorumLoss]) -> 
     return 2 * sum(max(0, overlap) for overlap in overlaps) > fault.effect_end - fault.start
 
 
-def _list_progress(traffic: FaultTraffic, periods: Sequence[Period]) -> list[LedgerEntry]:
+def _list_progress(traffic: FaultTraffic, periods: Sequence[TimeSpan]) -> list[LedgerEntry]:
     """Return the successes, and the denials of a lock, which are all that a held lock permits."""
     return [
         request
@@ -168,7 +170,7 @@ def _list_progress(traffic: FaultTraffic, periods: Sequence[Period]) -> list[Led
 def _check_successes(
     history: History,
     traffic: FaultTraffic,
-    periods_by_kind: Mapping[str, Sequence[Period]],
+    periods_by_kind: Mapping[str, Sequence[TimeSpan]],
     minimum: int,
 ) -> Iterator[Finding]:
     """Yield one finding for all kinds of fault during which too few operations succeeded."""
@@ -212,7 +214,7 @@ def _is_update(request: LedgerEntry) -> bool:
 
 
 def _find_stopped_updates(
-    traffic: FaultTraffic, periods_by_kind: Mapping[str, Sequence[Period]]
+    traffic: FaultTraffic, periods_by_kind: Mapping[str, Sequence[TimeSpan]]
 ) -> Iterator[Gap]:
     """Yield a gap for each kind of fault during which the system served only reads."""
     for kind, periods in periods_by_kind.items():
@@ -232,7 +234,7 @@ def _find_stopped_updates(
             )
 
 
-def _find_stopped_operations(traffic: FaultTraffic, periods: Sequence[Period]) -> Iterator[Gap]:
+def _find_stopped_operations(traffic: FaultTraffic, periods: Sequence[TimeSpan]) -> Iterator[Gap]:
     """Yield a gap for each operation that the system never served in any of `periods`."""
     served = {request.operation for request in traffic.list_served(periods)}
     attempts = Counter(request.operation for request in traffic.list_stopped(periods))

@@ -14,12 +14,12 @@ from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.nemesis.recorded.episodes import RecordedEpisode
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
-Period = tuple[Nanos, Nanos]
+TimeSpan = tuple[Nanos, Nanos]
 
 
-def merge_fault_periods(faults: Iterable[FaultInterval]) -> list[Period]:
+def merge_fault_periods(faults: Iterable[FaultInterval]) -> list[TimeSpan]:
     """Return the disjoint periods in which requests test any of `faults`, in time order."""
-    periods: list[Period] = []
+    periods: list[TimeSpan] = []
     for start, end in sorted((fault.start, fault.effect_end) for fault in faults):
         if periods and start <= periods[-1][1]:
             periods[-1] = (periods[-1][0], max(end, periods[-1][1]))
@@ -30,7 +30,7 @@ def merge_fault_periods(faults: Iterable[FaultInterval]) -> list[Period]:
 
 def find_main_periods(
     episodes: Iterable[RecordedEpisode], faults: Sequence[FaultInterval]
-) -> list[Period]:
+) -> list[TimeSpan]:
     """Return when the faults of each episode were active, apart from those that only prepare it.
 
     A preparation is not the last fault, and leaves its nodes in the cluster.
@@ -82,7 +82,7 @@ class FaultTraffic:
         self._served.sort(key=attrgetter("end"))
         self._unserved = [request for request in requests if not request.is_served]
 
-    def list_served(self, periods: Sequence[Period]) -> list[LedgerEntry]:
+    def list_served(self, periods: Sequence[TimeSpan]) -> list[LedgerEntry]:
         """Return the requests that succeeded or were rejected within a period."""
         served = []
         for start, end in periods:
@@ -91,11 +91,11 @@ class FaultTraffic:
             served += self._served[first:stop]
         return served
 
-    def list_successes(self, periods: Sequence[Period]) -> list[LedgerEntry]:
+    def list_successes(self, periods: Sequence[TimeSpan]) -> list[LedgerEntry]:
         """Return the requests that succeeded within a period."""
         return [request for request in self.list_served(periods) if request.call.is_ok]
 
-    def list_stopped(self, periods: Sequence[Period]) -> list[LedgerEntry]:
+    def list_stopped(self, periods: Sequence[TimeSpan]) -> list[LedgerEntry]:
         """Return the failures that overlap a period, and the requests that waited for its end."""
         starts = [start for start, _ in periods]
         stopped = []

@@ -8,7 +8,7 @@ from textwrap import shorten
 
 from weaklink.harness.analysis.fault_traffic import (
     FaultTraffic,
-    Period,
+    TimeSpan,
     find_main_periods,
     merge_fault_periods,
 )
@@ -81,7 +81,7 @@ def tabulate_episodes(plan: Plan, history: History, faults: Sequence[FaultInterv
     return Coverage(tuple(rows), has_episodes=True, excluded=dict(plan.excluded_episodes))
 
 
-def _count_successes(traffic: FaultTraffic, periods: Sequence[Period]) -> dict[str, int]:
+def _count_successes(traffic: FaultTraffic, periods: Sequence[TimeSpan]) -> dict[str, int]:
     counts = Counter(request.operation for request in traffic.list_successes(periods))
     return {operation: counts[operation] for operation in traffic.operations}
 
