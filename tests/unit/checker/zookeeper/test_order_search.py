@@ -234,7 +234,7 @@ def test_reports_shortest_invalid_prefix() -> None:
     result = check_by_search(ZooKeeperHistoryIndex(history), UnlimitedBudget())
     (anomaly,) = result.anomalies
     assert history.ops[anomaly.proof.culprit].time == 4 * MS
-    assert anomaly.description == result.message
+    assert anomaly.message == result.message
     assert "read /kx by process 1 returned nothing at 5 ms" in anomaly.description
 
 

@@ -190,4 +190,4 @@ def test_watches_that_cannot_be_checked_are_a_gap(field: str) -> None:
     history = build_without_log(CREATE, WATCH_X, CHANGE, read(4))
     result = check([replace(op, **{field: UNSET}) for op in history], "zookeeper")
     assert result.verdict == "unknown"
-    assert [gap.code for gap in result.gaps] == ["check-skipped"]
+    assert [gap.code for gap in result.gaps] == ["check-skipped", "logs-not-checked"]
