@@ -83,6 +83,7 @@ IO_BOUNDARY = (
     "weaklink.harness.check.limited_process",
     "weaklink.harness.executors.process_pool",
     "weaklink.harness.executors.remote_task",
+    "weaklink.harness.run.build_identity",
     "weaklink.harness.run.driving",
     "weaklink.harness.run.run_plan",
     "weaklink.harness.run.saving",

@@ -50,6 +50,7 @@ from weaklink.harness.results.outcomes import (
     EVIDENCE_CHECK,
     compare_all_with_expected,
 )
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import PLAN_FILE, RESULTS_FILE, StoredRun, load_run
@@ -80,6 +81,7 @@ class _SavedFacts(Struct, frozen=True):
     packages: tuple[InstalledPackage, ...] = ()
     cell: Mapping[str, str] = {}
     accepted_reason: str = ""
+    build: ProgramBuild = ProgramBuild()
 
 
 def recheck_run(run_dir: Path, *, accept_gaps: Sequence[str] = ()) -> CheckedRun:
@@ -221,6 +223,7 @@ def _restore_run(run_dir: Path, run: StoredRun) -> CheckedRun:
         performance=_restore_performance(run),
         cell=saved.cell,
         accepted_reason=saved.accepted_reason,
+        build=saved.build,
     )
 
 

@@ -1,8 +1,8 @@
 """The results of runs, and the directory that stores them.
 
 - One run: `outcomes` compares the verdicts with the plan. `run_result` is the summary that is
-  saved, and `checked_run` adds the history and the proofs for reports. `run_directory` has the
-  files.
+  saved, and `checked_run` adds the history and the proofs for reports. `program_build` says
+  which programs ran. `run_directory` has the files.
 - A failure: `signature` identifies it, `attribution` guesses its cause, and `repro_command` says
   how to repeat it.
 - Many runs: `campaign_stats` counts them, `triage` tracks their failures across sessions, and

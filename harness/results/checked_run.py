@@ -19,6 +19,7 @@ from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 
 
@@ -55,6 +56,7 @@ class CheckedRun(Struct, frozen=True):
         recording_hint: How to get the messages that the page lacks, if that is possible.
         cell: The value of each dimension, if the run was part of a matrix.
         accepted_reason: Why the user has accepted the run's failure, or "".
+        build: The commit, and the digest of the programs that ran.
     """
 
     directory: Path
@@ -75,6 +77,7 @@ class CheckedRun(Struct, frozen=True):
     recording_hint: RecordingHint | None = None
     cell: Mapping[str, str] = {}
     accepted_reason: str = ""
+    build: ProgramBuild = ProgramBuild()
 
     @property
     def exit_code(self) -> int:

@@ -21,6 +21,7 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.results.outcomes import CheckOutcome
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.nemesis.recorded.overlaps import FaultPair
@@ -95,6 +96,7 @@ class RunResult(RunObservations, frozen=True):
         cell: The value of each dimension, if the run was part of a matrix.
         time_use: Where the wall time went, if the run was live and had no error.
         nearby_faults: The lines of a timeline of the main violation and the faults near it.
+        build: The commit, and the digest of the programs that ran.
     """
 
     plan: str
@@ -124,6 +126,7 @@ class RunResult(RunObservations, frozen=True):
     cell: Mapping[str, str] = {}
     time_use: TimeUse | None = None
     nearby_faults: tuple[str, ...] = ()
+    build: ProgramBuild = ProgramBuild()
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

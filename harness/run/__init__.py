@@ -1,6 +1,7 @@
 """Execute one run of a plan. Start with `run_plan`.
 
 - `driving` executes the workload and the faults, while `log_monitor` reads the nodes' logs.
+- `build_identity` finds the commit, and computes the digest of the programs.
 - `summary` turns the verdicts into the run's result.
 - `saving` keeps or discards the run's directory, and writes its report. `saved_report` writes
   that report again.

@@ -21,6 +21,7 @@ from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.check.stored_files import find_file_kinds
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.build_identity import identify_build
 from weaklink.harness.run.driving import RunStart, build_test, enable_capture, run_and_record
 from weaklink.harness.run.failure_replay import replay_failure
 from weaklink.harness.run.options import Retention, RunOptions
@@ -46,6 +47,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     with ExitStack() as cleanup:
         # 1. Build the driver, the generator of operations and faults, and the checkers.
         test = build_test(runnable, options.hook)
+        build = identify_build(plan, test)
         saver.open_before_run(test.capabilities)
         if saver.directory and options.retention is not Retention.NONE:
             test = enable_capture(test, cleanup)
@@ -57,7 +59,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         driven_s = start.elapsed_s()
         check_results = _check_history(run, options, start)
         result = build_run_result(run, check_results, options, start)
-        result = replace(result, time_use=measure_time_use(run, start, driven_s))
+        result = replace(result, build=build, time_use=measure_time_use(run, start, driven_s))
         if saver.directory:
             kinds = find_file_kinds(
                 plan, test.driver_config.system, run.history, saver.directory.path

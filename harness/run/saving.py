@@ -231,6 +231,7 @@ def _render_report(
             performance=outcome.evidence.performance,
             cell=outcome.cell,
             accepted_reason=outcome.accepted_reason,
+            build=outcome.build,
             recording_hint=find_recording_hint(run_dir, run.plan, run.test.driver.kind),
         )
         plot_command = "" if plot else format_report_command(run_dir)

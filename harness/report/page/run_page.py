@@ -299,6 +299,7 @@ def _list_run_facts(run: CheckedRun) -> list[tuple[str, str]]:
         ("plan", plan.name),
         ("system", f"{run.system.name}, {run.system.size_description}"),
         *([("versions", format_packages(run.packages))] if run.packages else []),
+        *([("build", str(run.build))] if run.build else []),
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(faults)) or "none"),

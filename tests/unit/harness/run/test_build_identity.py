@@ -1,0 +1,97 @@
+"""Tests of the commit and the digest that identify the build of a run."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.build.build import assemble_test, load_built_plan
+from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.run.build_identity import find_commit, identify_build
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.run_plan import run_plan
+
+CLIENT = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}}
+RAFT = {"system": "raft", "workload": "register", "driver": "sim", "time_limit": "1s"}
+
+
+@pytest.fixture(autouse=True)
+def empty_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("GIT_CEILING_DIRECTORIES", str(tmp_path.parent))
+    monkeypatch.delenv("GITHUB_SHA", raising=False)
+
+
+def identify(plan: dict[str, Any]) -> ProgramBuild:
+    built = load_built_plan(plan)
+    return identify_build(built.plan, assemble_test(built))
+
+
+def identify_command(*command: str) -> ProgramBuild:
+    system = {"command": [*command, "{client}"], "client": CLIENT}
+    return identify({"system": system, "workload": "register", "driver": "live"})
+
+
+def test_digest_depends_on_the_contents_of_a_program_and_not_on_its_name() -> None:
+    Path("kv").write_text("one")
+    Path("kv-copy").write_text("one")
+    first = identify_command("./kv")
+    assert identify_command("./kv-copy").has_same_programs(first)
+    assert identify_command("./kv-copy").list_changed_programs(first) == []
+
+    Path("kv").write_text("another")
+    rebuilt = identify_command("./kv")
+    assert rebuilt.has_other_programs(first)
+    assert rebuilt.list_changed_programs(first) == ["kv"]
+
+
+def test_digest_covers_the_modules_that_a_script_imports() -> None:
+    Path("server.py").write_text("import os\nfrom log import append\n")
+    Path("log.py").write_text("import server\n")
+    first = identify_command("python3", "server.py")
+
+    Path("unrelated.py").write_text("")
+    assert identify_command("python3", "server.py") == first
+
+    Path("log.py").write_text("import server  # Edited.\n")
+    assert identify_command("python3", "server.py").list_changed_programs(first) == ["log.py"]
+
+
+def test_missing_program_is_neither_the_same_nor_different() -> None:
+    build = identify_command("./absent")
+    assert not build
+    assert not build.has_same_programs(build)
+    assert not build.has_other_programs(identify(RAFT))
+
+
+def test_seeded_bug_is_another_build() -> None:
+    with_bug = {**RAFT, "system": {"name": "raft", "bug": "elect-shorter-log"}}
+    assert identify(with_bug).has_other_programs(identify(RAFT))
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+def test_checkout_takes_precedence_over_the_commit_of_the_workflow(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert find_commit() == ""
+    monkeypatch.setenv("GITHUB_SHA", "a" * 40)
+    assert find_commit() == "a" * 40
+
+    git = ["git", "-c", "user.name=A", "-c", "user.email=a@example.com"]
+    subprocess.run([*git, "init", "--quiet"], check=True)
+    subprocess.run([*git, "commit", "-qm", "First", "--allow-empty", "--no-gpg-sign"], check=True)
+    assert find_commit() == subprocess.check_output([*git, "log", "--format=%H"], text=True).strip()
+
+
+def test_results_name_the_build(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_SHA", "a" * 40)
+    options = RunOptions(results_dir=Path("results"), retention=Retention.HISTORIES)
+    result = run_plan(load_built_plan(RAFT), options)
+    saved = json.loads(Path("results/latest/results.json").read_text())["build"]
+    assert saved["commit"] == "a" * 40
+    assert saved["digest"] == result.build.digest == identify(RAFT).digest
