@@ -12,9 +12,9 @@ from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis.catalog import CUSTOM, FAULT_ALIASES, get_fault_type
 from weaklink.nemesis.faults import REGISTRY
+from weaklink.nemesis.scenarios.tolerated_faults import DISK_LOSSES
 
 PAGE = ROOT / "docs/reference/fault-tolerance.md"
 START = "<!-- Generated from the systems' declarations by tests/test_fault_tolerance_docs.py. -->\n"

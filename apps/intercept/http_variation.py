@@ -6,9 +6,9 @@ from random import Random
 from typing import Any
 
 from weaklink.apps.intercept.steps import REPEATABLE_EFFECTS, StepEffect
+from weaklink.harness.base.durations import format_ms
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.fault_variation import FaultVariation, TimingSampler
-from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.nemesis.runtime.link_selector import SELECTOR_KEYS
 
 HTTP_SCOPE_KEYS = frozenset({*SELECTOR_KEYS, "method", "path"})

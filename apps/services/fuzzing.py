@@ -15,6 +15,7 @@ from weaklink.apps.services.building.workload_builder import ApplicationWorkload
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.checker.proof.gaps import Gap, mark_accepted
+from weaklink.harness.base.durations import format_ms
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -27,7 +28,6 @@ from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.fuzz_support import FuzzSupport
-from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
 from weaklink.nemesis.actions import CLIENTS
 

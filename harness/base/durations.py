@@ -76,6 +76,11 @@ def serialize_duration(nanos: Nanos) -> str:
     return f"{nanos}ns"
 
 
+def format_ms(time_ms: float) -> str:
+    """Format a number of milliseconds as a duration for a plan, such as "250ms"."""
+    return serialize_duration(round(time_ms) * MS)
+
+
 def _round_within_limit(nanos: float, text: str | float) -> Nanos:
     """Round `nanos` to an integer. Raise ValueError, quoting the input `text`, above 146 years."""
     if nanos > _MAX_DURATION:

@@ -30,11 +30,6 @@ from weaklink.harness.search.random_plans.features import get_features, list_sea
 from weaklink.harness.search.random_plans.live_schedule import POWER_FAILURES
 from weaklink.harness.search.random_plans.stalls import may_generate_stalls
 from weaklink.harness.search.random_plans.strict_directories import may_have_strict_directories
-from weaklink.harness.search.random_plans.tolerated_faults import (
-    DISK_LOSSES,
-    find_tolerated_faults,
-    list_maintenance_tasks,
-)
 from weaklink.nemesis.catalog import (
     LOSE_UNSYNCED,
     MAINTENANCE,
@@ -42,6 +37,11 @@ from weaklink.nemesis.catalog import (
     PROGRAM_FAULTS,
     STALL,
     get_declared_name,
+)
+from weaklink.nemesis.scenarios.tolerated_faults import (
+    DISK_LOSSES,
+    find_tolerated_faults,
+    list_maintenance_tasks,
 )
 
 # The options without which a fault is invalid for any system.

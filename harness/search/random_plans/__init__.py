@@ -75,8 +75,8 @@ from weaklink.harness.search.random_plans.run_size import (
 )
 from weaklink.harness.search.random_plans.stalls import add_random_stalls
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
-from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults, is_reusable
 from weaklink.harness.search.random_plans.two_group_schedule import TwoGroupSchedule
+from weaklink.nemesis.scenarios.tolerated_faults import find_tolerated_faults, is_reusable
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 

@@ -7,11 +7,11 @@ taken in a short run, and a lease of exactly six heartbeats always ends on a hea
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from math import exp, log
 from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, serialize_duration
+from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
 
 LOW_THRESHOLDS = (1, 2, 3, 5, 8, 13, 30)  # For example, log entries between snapshots.
@@ -126,30 +126,3 @@ def resample_durations(settings: Mapping[str, Nanos], rng: Random) -> dict[str, 
 def omit_harness_timeouts(durations: Mapping[str, Nanos]) -> dict[str, Nanos]:
     """Return only the durations that the system itself observes."""
     return {name: time for name, time in durations.items() if name not in HARNESS_TIMEOUTS}
-
-
-def sample_near_boundary(
-    boundaries: Sequence[float], low: float, high: float, rng: Random
-) -> float:
-    """Return a random value that is often close to one of `boundaries`.
-
-    Half of the time, the value is log-uniform between `low` and `high`. Otherwise the value is 0.9
-    to 2.4 times a boundary in that range, and may exceed `high`. The factor reaches beyond 2
-    because randomized timeouts often range up to twice their setting.
-    """
-    near = [time for time in boundaries if low <= 0.9 * time and time <= high]
-    if not near or rng.random() < 0.5:
-        return log_uniform(rng, low, high)
-    boundary = rng.choice(near)
-    min_factor, max_factor = rng.choice(((0.9, 1), (1, 1.2), (1.2, 2), (2, 2.4)))
-    return boundary * rng.uniform(min_factor, max_factor)
-
-
-def log_uniform(rng: Random, low: float, high: float) -> float:
-    """Sample from `low` to `high` so that each order of magnitude is equally likely."""
-    return exp(rng.uniform(log(low), log(high)))
-
-
-def format_ms(time_ms: float) -> str:
-    """Format a number of milliseconds as a duration for a plan, such as "250ms"."""
-    return serialize_duration(round(time_ms) * MS)

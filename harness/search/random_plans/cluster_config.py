@@ -9,6 +9,7 @@ from typing import Any
 
 from weaklink.checker.zookeeper.recipes.herd_effect import MIN_ACQUIRES, HerdEffectChecker
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
+from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.build.components import system_defaults
 from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -32,7 +33,6 @@ from weaklink.harness.plan.schema import (
     Plan,
 )
 from weaklink.harness.search.random_plans import boundary_values
-from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.rotation import rotate_over_plans
 from weaklink.harness.search.random_plans.system_settings import (
     find_durations,

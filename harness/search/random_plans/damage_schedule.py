@@ -26,11 +26,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.file_kinds import FileDamage, FileKinds
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, format_ms
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.live_targets import (
     MIN_SIZE_WITH_MINORITY,
@@ -40,11 +39,8 @@ from weaklink.harness.search.random_plans.live_targets import (
 )
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.harness.search.random_plans.run_size import LiveRunLength, choose_live_failover
-from weaklink.harness.search.random_plans.tolerated_faults import (
-    list_leading_roles,
-    list_maintenance_tasks,
-)
 from weaklink.nemesis.catalog import CORRUPT_FILE, MAINTENANCE
+from weaklink.nemesis.scenarios.tolerated_faults import list_leading_roles, list_maintenance_tasks
 
 # One run in this many damages files: until each kind has had its turns, and from then on.
 FIRST_ROUND_PERIOD = 2

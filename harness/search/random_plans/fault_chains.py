@@ -15,17 +15,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.rng import log_uniform, sample_near_boundary
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.boundary_values import log_uniform, sample_near_boundary
-from weaklink.harness.search.random_plans.tolerated_faults import (
+from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
+from weaklink.nemesis.runtime.triggers import MEMBER_ADDED, candidate_triggers
+from weaklink.nemesis.scenarios.timeline import Failovers, Injection, Moment, NodesOf, Timeline
+from weaklink.nemesis.scenarios.tolerated_faults import (
     DISK_LOSSES,
     RECONFIGURATIONS,
     list_leading_roles,
 )
-from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
-from weaklink.nemesis.runtime.triggers import MEMBER_ADDED, candidate_triggers
-from weaklink.nemesis.scenarios.timeline import Failovers, Injection, Moment, NodesOf, Timeline
 from weaklink.nemesis.targets import OTHERS, TOGETHER
 
 CHAIN_FAULTS = frozenset({"partition", "kill"})  # A system must tolerate these.

@@ -8,26 +8,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
+from weaklink.harness.base.durations import MS, US, format_ms, parse_duration, serialize_duration
+from weaklink.harness.base.rng import log_uniform, sample_near_boundary
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
-from weaklink.harness.search.random_plans import boundary_values
-from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.follow_up_faults import (
     FollowUpSampler,
     estimate_failover_ms,
 )
 from weaklink.harness.search.random_plans.system_settings import list_all_durations
-from weaklink.harness.search.random_plans.tolerated_faults import (
-    RECONFIGURATIONS,
-    find_tolerated_faults,
-    is_reusable,
-    sample_declared_fault,
-)
 from weaklink.nemesis.actions import TRIGGER_NODE
 from weaklink.nemesis.catalog import (
     CORRUPT_FILE,
@@ -38,6 +31,12 @@ from weaklink.nemesis.catalog import (
 )
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
+from weaklink.nemesis.scenarios.tolerated_faults import (
+    RECONFIGURATIONS,
+    find_tolerated_faults,
+    is_reusable,
+    sample_declared_fault,
+)
 from weaklink.nemesis.targets import ONE_OF, to_explicit_form
 
 # Sampled more often than the others.
@@ -347,7 +346,7 @@ class FaultSampler:
 
         Half of the samples are close to one of the system's own timeouts or intervals.
         """
-        return boundary_values.sample_near_boundary(self._system_durations_ms, low, high, self._rng)
+        return sample_near_boundary(self._system_durations_ms, low, high, self._rng)
 
 
 SamplerFactory = Callable[[ResolvedPlan, Sequence[Plan], Random], FaultSampler]

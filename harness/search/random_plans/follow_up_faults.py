@@ -12,22 +12,22 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, format_ms
+from weaklink.harness.base.rng import log_uniform, sample_near_boundary
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans import boundary_values
-from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.fault_chains import CHAIN_FAULTS, ChainSampler
 from weaklink.harness.search.random_plans.system_settings import find_durations, list_all_durations
-from weaklink.harness.search.random_plans.tolerated_faults import (
+from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
+from weaklink.nemesis.catalog import STANDARD_FAULTS
+from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
+from weaklink.nemesis.scenarios.tolerated_faults import (
     RECONFIGURATIONS,
     find_tolerated_faults,
     list_leading_roles,
     sample_declared_fault,
 )
-from weaklink.nemesis.actions import CLIENTS, TRIGGER_NODE
-from weaklink.nemesis.catalog import STANDARD_FAULTS
-from weaklink.nemesis.runtime.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.nemesis.targets import to_explicit_form
 
 MAX_EPISODES = 12
@@ -303,7 +303,7 @@ class FollowUpSampler:
         rng = self._rng
         nodes = self._system.nodes
         links = [[CLIENTS, node] for node in rng.sample(nodes, rng.randint(1, len(nodes)))]
-        duration = boundary_values.sample_near_boundary(self._timeouts, 100, 3000, rng)
+        duration = sample_near_boundary(self._timeouts, 100, 3000, rng)
         schedule = {"at": format_ms(self._start), "duration": format_ms(duration)}
         return [ComponentSpec("partition", {"links": links, **schedule})]
 

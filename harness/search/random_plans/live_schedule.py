@@ -20,13 +20,13 @@ from itertools import cycle, islice
 from random import Random
 from typing import Any
 
-from weaklink.harness.base.durations import MS, SECOND, parse_duration
+from weaklink.harness.base.durations import MS, SECOND, format_ms, parse_duration
+from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.features import select_half
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
@@ -38,13 +38,6 @@ from weaklink.harness.search.random_plans.live_targets import (
 )
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.harness.search.random_plans.run_size import choose_live_failover
-from weaklink.harness.search.random_plans.tolerated_faults import (
-    RECONFIGURATIONS,
-    find_tolerated_faults,
-    list_leading_roles,
-    list_maintenance_tasks,
-    sample_declared_fault,
-)
 from weaklink.nemesis.actions import TRIGGER_NODE
 from weaklink.nemesis.catalog import (
     CORRUPT_FILE,
@@ -56,6 +49,13 @@ from weaklink.nemesis.catalog import (
     list_fault_names,
 )
 from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RARE
+from weaklink.nemesis.scenarios.tolerated_faults import (
+    RECONFIGURATIONS,
+    find_tolerated_faults,
+    list_leading_roles,
+    list_maintenance_tasks,
+    sample_declared_fault,
+)
 from weaklink.nemesis.targets import TOGETHER
 
 STRATEGY_SHARE = 0.4  # Of the run's time, like the next one.

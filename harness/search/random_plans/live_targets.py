@@ -10,8 +10,8 @@ from msgspec import Struct
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.system import System, all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis.catalog import get_declared_name
+from weaklink.nemesis.scenarios.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis.targets import (
     TARGET_KEYS,
     NameKind,

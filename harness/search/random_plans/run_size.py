@@ -14,10 +14,11 @@ from random import Random
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import DEFAULT_RATE, UNLIMITED_RATE
-from weaklink.harness.search.random_plans.boundary_values import LOW_THRESHOLDS, log_uniform
+from weaklink.harness.search.random_plans.boundary_values import LOW_THRESHOLDS
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.follow_up_faults import estimate_failover_ms

@@ -10,14 +10,14 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.base.durations import MS, US, serialize_duration
+from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
-from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults
 from weaklink.nemesis.catalog import STALL
+from weaklink.nemesis.scenarios.tolerated_faults import find_tolerated_faults
 from weaklink.nemesis.targets import NodeSetTarget, dump_targets, name_nodes
 
 STALL_PROBABILITY = 0.75  # The other runs can show that a failure needs no stalls.

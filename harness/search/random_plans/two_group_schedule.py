@@ -12,9 +12,9 @@ from __future__ import annotations
 from math import ceil
 from typing import Any, NamedTuple
 
+from weaklink.harness.base.durations import format_ms
 from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.boundary_values import format_ms
 from weaklink.harness.search.random_plans.live_schedule import LiveSchedule
 from weaklink.harness.search.random_plans.live_targets import ReplicaGroup, fit_fault
 

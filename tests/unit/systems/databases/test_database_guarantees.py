@@ -18,10 +18,7 @@ from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.tolerated_faults import (
-    DISK_LOSSES,
-    list_maintenance_tasks,
-)
+from weaklink.nemesis.scenarios.tolerated_faults import DISK_LOSSES, list_maintenance_tasks
 from weaklink.systems.databases.guarantees import NETWORK_FAULTS
 
 

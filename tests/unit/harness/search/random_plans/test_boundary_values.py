@@ -11,6 +11,7 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.rng import sample_near_boundary
 from weaklink.harness.build.build import load_built_plan, load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
@@ -126,9 +127,7 @@ def test_durations_are_read_from_the_options_of_the_system_and_its_services() ->
 
 
 def test_delays_cluster_just_above_a_boundary() -> None:
-    spans = [
-        boundary_values.sample_near_boundary([370], 1, 1000, Random(seed)) for seed in range(400)
-    ]
+    spans = [sample_near_boundary([370], 1, 1000, Random(seed)) for seed in range(400)]
     assert sum(370 < span < 444 for span in spans) > 40  # About 10 without the bias.
 
 

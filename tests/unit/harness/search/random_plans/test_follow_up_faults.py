@@ -14,7 +14,7 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import find_plan_errors, is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
-from weaklink.harness.search.random_plans.tolerated_faults import sample_declared_fault
+from weaklink.nemesis.scenarios.tolerated_faults import sample_declared_fault
 from weaklink.nemesis.validation.limits import may_destroy_data
 
 

@@ -34,8 +34,8 @@ from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.live_schedule import LiveSchedule
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
-from weaklink.harness.search.random_plans.tolerated_faults import list_maintenance_tasks
 from weaklink.nemesis.catalog import STANDARD_FAULTS
+from weaklink.nemesis.scenarios.tolerated_faults import list_maintenance_tasks
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 

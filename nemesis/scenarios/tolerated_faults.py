@@ -10,12 +10,12 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, format_ms
+from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.nemesis.catalog import (
     CORRUPT_FILE,
     MAINTENANCE,
