@@ -35,7 +35,7 @@ from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, lis
 from weaklink.nemesis.actions import STALL_ACTIONS, FailDiskCalls
 from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.episodes.expansion import expand_standard_test, find_name_errors
-from weaklink.nemesis.episodes.visits import find_episode_errors
+from weaklink.nemesis.episodes.visits import find_endless_episodes, find_episode_errors
 from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
 from weaklink.nemesis.schedule.package import NemesisPackage
@@ -248,7 +248,7 @@ class PlanBuilder:
         if services is None:
             return  # The names of its services are unknown, so every target would seem wrong.
         scope = TargetScope(services, all_node_ids(system) if system else ())
-        targets = {}
+        packages = {}
         for index, (fault, name) in enumerate(
             zip(plan.nemesis, list_package_names(plan), strict=True)
         ):
@@ -259,9 +259,11 @@ class PlanBuilder:
             if package is None:
                 continue
             self._faults.append(package)
-            targets[index] = package.targets
+            packages[index] = package
             if self.system is not None:
                 self._check_fault(("nemesis", index), fault, package, self.system)
+        self._errors += find_endless_episodes(plan, packages)
+        targets = {index: package.targets for index, package in packages.items()}
         self._errors += find_chain_errors([fault.options for fault in plan.nemesis], targets)
 
     def _check_fault(

@@ -31,10 +31,13 @@ def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
         )
         where = f"on {join_with_conjunction(targets, 'and')}: " if targets else ""
         yield f"  {name:{width}}  {where}{faults}"
-    yield (
-        "A fault that takes nodes out lasts until the others serve updates, and then for its "
-        "duration."
-    )
+    if any(visit.has_schedules for visit in visits):
+        yield "The times of a schedule count from the start of each visit."
+    if not all(visit.has_schedules for visit in visits):
+        yield (
+            "A fault that takes nodes out lasts until the others serve updates, and then for its "
+            "duration."
+        )
     yield "After each visit, the faults are healed, and the service check must pass."
     yield f"If the episodes take less than {format_duration(plan.time_limit)}, they repeat."
     for name, reason in plan.excluded_episodes.items():

@@ -29,6 +29,7 @@ class ServiceObserver:
         has_served: Whether an update has been sent and served since the last `watch`.
         has_requests: Whether any request has been sent since then.
         fault_reports: The latest report of each package.
+        first_targets: The nodes that each package has hit first, until the dictionary is cleared.
         reported_roles: The roles that any node has had.
     """
 
@@ -36,6 +37,7 @@ class ServiceObserver:
         self.has_served = False
         self.has_requests = False
         self.fault_reports: dict[str, FaultReport] = {}
+        self.first_targets: dict[str, tuple[NodeId, ...]] = {}
         self.reported_roles: set[str] = set()
         self._report = report
         self._ignored_nodes: Collection[NodeId] = ()
@@ -61,7 +63,11 @@ class ServiceObserver:
     def record(self, event: Op) -> None:
         """Process the next event of the history."""
         if event.process == NEMESIS and is_fault_report(event):
-            self.fault_reports[find_package_name(event)] = convert(event.value, FaultReport)
+            package = find_package_name(event)
+            report = convert(event.value, FaultReport)
+            self.fault_reports[package] = report
+            if report.state == "installed":
+                self.first_targets.setdefault(package, report.targets)
         elif not event.is_client:
             if role := parse_role_report(event):
                 self.reported_roles.add(role[0])

@@ -21,6 +21,7 @@ from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.catalog import NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.observer import ServiceObserver
+from weaklink.nemesis.episodes.schedules import schedule_visit
 from weaklink.nemesis.episodes.visits import EpisodeVisit, has_own_targets
 from weaklink.nemesis.faults.fault_report import NOTHING_TO_HEAL
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
@@ -28,6 +29,7 @@ from weaklink.nemesis.schedule.package import EpisodePart, NemesisPackage
 from weaklink.nemesis.targets import OTHERS, RELATIVE_TARGETS, NodeSetTarget, Target, name_nodes
 
 POLL_INTERVAL = 50 * MS
+BRIEF_POLL_INTERVAL = 5 * MS  # A whole visit with schedules may last less than the other one.
 # For how long the system serves the workload before the first visit, before each later one, and
 # after the healing.
 FIRST_WARM_UP = SECOND
@@ -103,7 +105,26 @@ class EpisodePacer:
 
     def perform(self, visit: EpisodeVisit, result: VisitResult) -> gen.Generator:
         """Return the operations of a visit, which record in `result` what happens."""
-        return gen.nemesis(self._runner.run(self._run_visit(visit, result)))
+        run = self._run_schedules if visit.has_schedules else self._run_visit
+        return gen.nemesis(self._runner.run(run(visit, result)))
+
+    def _run_schedules(self, visit: EpisodeVisit, result: VisitResult) -> Script[None]:
+        """Perform a visit whose faults say themselves when they start, and for how long."""
+        packages = [self._packages[index] for index in visit.entries]
+        observer = self._observer
+        yield from self._await_service(self._service_timeout, interval=BRIEF_POLL_INTERVAL)
+        observer.first_targets.clear()
+        yield schedule_visit(packages)
+        for package in packages:
+            if package.name in observer.fault_reports and not self._is_healed(package):
+                yield from self._heal(package)
+
+        result.healed_at = self._runner.now
+        result.nodes = observer.first_targets.get(packages[0].name, ())
+        result.skipped_faults = [
+            package.name for package in packages if package.name not in observer.first_targets
+        ]
+        yield from self._await_service(COOL_DOWN_TIMEOUT, interval=BRIEF_POLL_INTERVAL)
 
     def _run_visit(self, visit: EpisodeVisit, result: VisitResult) -> Script[None]:
         yield from self._await_service(self._service_timeout)
@@ -124,7 +145,7 @@ class EpisodePacer:
         fault = self._plan.nemesis[index]
         package = self._packages[index]
         part = package.episode_part
-        assert part is not None
+        assert isinstance(part, EpisodePart)
         is_first = index == visit.entries[0]
         target = visit.target if is_first else self._choose_target(fault, part, result.nodes)
         if fault.options.get("targets") in RELATIVE_TARGETS and not target.names:
@@ -274,12 +295,17 @@ class EpisodePacer:
         """End a fault, and try again if that fails, as when a member cannot be added yet."""
         for _ in range(MAX_HEAL_ATTEMPTS):
             yield package.final_generator
-            report = self._observer.fault_reports[package.name]
-            if report.reason in ("", NOTHING_TO_HEAL) and not report.absent:
+            if self._is_healed(package):
                 return
             yield gen.sleep(SECOND)
 
-    def _await_service(self, timeout: Nanos, quiet_nodes: Collection[NodeId] = ()) -> Script[bool]:
+    def _is_healed(self, package: NemesisPackage) -> bool:
+        report = self._observer.fault_reports[package.name]
+        return report.reason in ("", NOTHING_TO_HEAL) and not report.absent
+
+    def _await_service(
+        self, timeout: Nanos, quiet_nodes: Collection[NodeId] = (), interval: Nanos = POLL_INTERVAL
+    ) -> Script[bool]:
         """Wait until an update is served, at first with only one client of each quiet node."""
         observer = self._observer
         observer.watch(self._nodes_out)
@@ -290,12 +316,14 @@ class EpisodePacer:
                 return True
             self._reserve_clients({})  # Those few clients may be stuck, or only read.
             timeout -= quiet_time
-        return (yield from self._await(lambda: observer.has_served, timeout))
+        return (yield from self._await(lambda: observer.has_served, timeout, interval))
 
-    def _await(self, condition: Callable[[], bool], timeout: Nanos) -> Script[bool]:
+    def _await(
+        self, condition: Callable[[], bool], timeout: Nanos, interval: Nanos = POLL_INTERVAL
+    ) -> Script[bool]:
         deadline = self._runner.now + timeout
         while not condition() and self._runner.now < deadline and not self._is_over():
-            yield gen.sleep(POLL_INTERVAL)
+            yield gen.sleep(interval)
         return condition()
 
 

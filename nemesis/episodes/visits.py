@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 
 from msgspec import Struct
@@ -13,6 +13,8 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, is_episodic
 from weaklink.nemesis.catalog import get_fault_type
+from weaklink.nemesis.runtime.triggers import END_SUFFIX, START_KEYS
+from weaklink.nemesis.schedule.package import EpisodeSchedule, NemesisPackage
 from weaklink.nemesis.targets import (
     RELATIVE_TARGETS,
     TARGET_KEYS,
@@ -36,11 +38,13 @@ class EpisodeVisit(Struct, frozen=True):
         name: The episode's name.
         entries: The positions of its faults in the plan's `nemesis`.
         target: The target of its first fault.
+        has_schedules: Whether its faults have schedules, instead of waiting for the service.
     """
 
     name: str
     entries: tuple[int, ...]
     target: Target
+    has_schedules: bool = False
 
     @property
     def target_text(self) -> str:
@@ -54,6 +58,11 @@ def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:
     visits = []
     for name, entries in group_episodes(plan.nemesis):
         first = plan.nemesis[entries[0]]
+        if has_schedule(first):
+            visits.append(
+                EpisodeVisit(name, entries, _find_sole_target(first, system), has_schedules=True)
+            )
+            continue
         targets: Sequence[Target]
         if has_own_targets(first):
             targets = parse_targets(first.options, system.services)
@@ -63,6 +72,17 @@ def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:
             targets = [NodeSetTarget(())]  # A user's fault picks its own nodes.
         visits += [EpisodeVisit(name, entries, target) for target in targets]
     return visits
+
+
+def _find_sole_target(fault: ComponentSpec, system: System) -> Target:
+    """Return the target that a fault names, or an empty one if its schedule chooses."""
+    targets = parse_targets(fault.options, system.services) if has_own_targets(fault) else ()
+    return targets[0] if len(targets) == 1 else NodeSetTarget(())
+
+
+def has_schedule(fault: ComponentSpec) -> bool:
+    """Return whether an entry says when it starts."""
+    return not START_KEYS.isdisjoint(fault.options)
 
 
 def group_episodes(faults: Sequence[ComponentSpec]) -> list[tuple[str, tuple[int, ...]]]:
@@ -134,8 +154,8 @@ def find_episode_errors(plan: Plan) -> Iterator[OptionError]:
     for index, fault in enumerate(plan.nemesis):
         if not is_episodic(fault):
             message = (
-                "a plan with episodes has no faults on timers: give this fault an `episode` in "
-                "place of its schedule"
+                "a plan with episodes has no other faults: give this one an `episode`, from whose "
+                "start its times then count"
             )
             yield OptionError(("nemesis", index), message, OptionCode.CONFLICT)
         elif fault.name == STANDARD_TEST and fault.options:
@@ -149,6 +169,45 @@ def find_episode_errors(plan: Plan) -> Iterator[OptionError]:
             message = f"the faults of the episode {name!r} must follow each other"
             yield OptionError(("nemesis", entries[0], "episode"), message, OptionCode.CONFLICT)
         seen.add(name)
-        if (word := plan.nemesis[entries[0]].options.get("targets")) in RELATIVE_TARGETS:
+        faults = {index: plan.nemesis[index] for index in entries}
+        if any(map(has_schedule, faults.values())):
+            yield from _check_schedules(name, faults)
+        elif (word := faults[entries[0]].options.get("targets")) in RELATIVE_TARGETS:
             message = f"`{word}` needs an earlier fault in its episode"
             yield OptionError(("nemesis", entries[0], "targets"), message, OptionCode.CONFLICT)
+
+
+def _check_schedules(name: str, faults: Mapping[int, ComponentSpec]) -> Iterator[OptionError]:
+    """Yield the errors of an episode with schedules. `faults` has its entries by position."""
+    labels = [fault.options.get("label") for fault in faults.values()]
+    for index, fault in faults.items():
+        path = ("nemesis", index)
+        follows = fault.options.get("follows")
+        if not has_schedule(fault):
+            message = f"another fault of the episode {name!r} has a schedule, so this one needs one"
+            yield OptionError(path, message, OptionCode.MISSING_KEY)
+        elif isinstance(follows, str) and follows.removesuffix(END_SUFFIX) not in labels:
+            message = f"expected the label of a fault in the episode {name!r}"
+            yield OptionError((*path, "follows"), message, OptionCode.UNKNOWN_NAME)
+        elif (word := fault.options.get("targets")) in RELATIVE_TARGETS:
+            message = f"`{word}` cannot be combined with a schedule"
+            yield OptionError((*path, "targets"), message, OptionCode.CONFLICT)
+
+
+def find_endless_episodes(
+    plan: Plan, packages: Mapping[int, NemesisPackage]
+) -> Iterator[OptionError]:
+    """Yield an error for each episode whose schedules do not say how long it lasts.
+
+    `packages` has the plan's valid faults, by their position.
+    """
+    for name, entries in group_episodes(plan.nemesis):
+        if not all(index in packages for index in entries):
+            continue
+        roots = [index for index in entries if "follows" not in plan.nemesis[index].options]
+        parts = [packages[index].episode_part for index in roots]
+        if parts and all(isinstance(part, EpisodeSchedule) and not part.has_end for part in parts):
+            message = (
+                f"no fault of the episode {name!r} ends: give one `at` and `duration`, or `until`"
+            )
+            yield OptionError(("nemesis", entries[0]), message, OptionCode.MISSING_KEY)

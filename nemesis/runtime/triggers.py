@@ -155,8 +155,9 @@ class ScheduleOptions(Options):
     """When a fault is injected: at random intervals, at fixed times, or on a trigger.
 
     Attributes:
-        episode: The name of the episode that the fault is part of, in place of a time. Its
-            `duration` then counts from when the other nodes serve without its targets.
+        episode: The name of the episode that the fault is part of. Any times then count from the
+            episode's start. Without a schedule, its `duration` counts from when the other nodes
+            serve without its targets.
         interval: The mean time between a start and a stop, and until the next start. The default
             is the plan's `nemesis_interval`. With a `trigger`, the mean rest between injections.
         at: The time of the first injection, from the start of the run.
@@ -208,9 +209,7 @@ class ScheduleOptions(Options):
                     message += ". `interval` chooses random durations, so replace it with `every`"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
 
-        if self.duration == 0 and self.episode is UNSET:
-            message = "must be longer than 0s, except in an episode"
-            yield OptionError(("duration",), message, OptionCode.OUT_OF_RANGE)
+        yield from self._check_pacing(given)
         if self.trigger_timeout and not {"follows", "trigger"} <= given:
             message = "requires `follows` and `trigger`"
             yield OptionError(("trigger_timeout",), message, OptionCode.MISSING_KEY)
@@ -223,6 +222,21 @@ class ScheduleOptions(Options):
         for path, name, _ in self.written_triggers():
             verb = trigger_verb(name)  # An event may also be written as text: "logs elected".
             yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)
+
+    def _check_pacing(self, given: set[str]) -> Iterator[OptionError]:
+        if self.is_paced:
+            for key in sorted(given & {"label", "until"}):
+                message = "in an episode, requires a schedule such as `at`"
+                yield OptionError((key,), message, OptionCode.MISSING_KEY)
+        elif self.duration == 0:
+            message = "must be longer than 0s, except in an episode without schedules"
+            yield OptionError(("duration",), message, OptionCode.OUT_OF_RANGE)
+
+    @property
+    def is_paced(self) -> bool:
+        """Whether the fault has no schedule, because its episode follows the system's service."""
+        has_start = any(getattr(self, key) is not UNSET for key in START_KEYS)
+        return self.episode is not UNSET and not has_start
 
     @property
     def start_time(self) -> int | None:
@@ -251,6 +265,7 @@ class ScheduleOptions(Options):
 
 
 SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)
+START_KEYS = frozenset({"at", "every", "interval", "trigger", "follows"})  # Each starts a fault.
 _EXCLUSIVE_KEYS = (
     ("at", "trigger"),
     ("every", "trigger"),
@@ -261,7 +276,6 @@ _EXCLUSIVE_KEYS = (
     ("every", "follows"),
     ("interval", "follows"),
     ("not_before", "follows"),
-    *((key, "episode") for key in sorted(SCHEDULE_KEYS - {"episode", "duration"})),
 )
 _REQUIRED_KEYS = {
     "trigger_delay": ("trigger", "follows"),

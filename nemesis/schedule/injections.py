@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.history.op import INFO, NEMESIS, NODE_REPORT_FS, Op
@@ -28,8 +28,6 @@ from weaklink.nemesis.targets import (
     parse_name,
 )
 
-MAX_EPISODE_WAIT = 30 * SECOND  # For the target of a fault, which a healthy cluster should have.
-
 
 class FaultInjections:
     """The injections of one fault. Each public method yields them as the steps of a generator.
@@ -39,14 +37,21 @@ class FaultInjections:
         name: The name of this fault in the history.
         targets: The targets, of which each injection picks one.
         rng: The source of randomness, for the targets and the times.
+        max_wait: For how long an injection waits for its target at most.
 
     Attributes:
         stop_op: The operation that heals the fault.
     """
 
     def __init__(
-        self, fault: FaultDefinition, name: str, targets: Sequence[Target], rng: Random
+        self,
+        fault: FaultDefinition,
+        name: str,
+        targets: Sequence[Target],
+        rng: Random,
+        max_wait: Nanos = FOREVER,
     ) -> None:
+        self._max_wait = max_wait
         self.stop_op = _make_nemesis_op(fault.type.stop_op, {"package": name})
         self._name = name
         self._targets = cycle_targets(targets, rng)
@@ -145,8 +150,8 @@ class FaultInjections:
         """Return the steps with which an episode starts the fault, or all if it has its own."""
         start_op = self._make_start_op(target)
         if self.has_own_cycle:
-            return self._inject(start_op, duration, MAX_EPISODE_WAIT, has_due_time=False)
-        return (Injection(start_op, self.stop_op, lambda op: (op,), MAX_EPISODE_WAIT).attempt(),)
+            return self._inject(start_op, duration, has_due_time=False)
+        return (Injection(start_op, self.stop_op, lambda op: (op,), self._max_wait).attempt(),)
 
     def _make_start_op(self, target: Target, **details: Any) -> Op:
         request = {"package": self._name, "targets": target.encode(), **details}
@@ -166,6 +171,7 @@ class FaultInjections:
     ) -> Iterable[Any]:
         """Return the steps of one injection, which waits for its target for up to `max_wait`."""
         list_steps = partial(self._list_steps, duration=duration)
+        max_wait = min(max_wait, self._max_wait)
         injection = Injection(start_op, self.stop_op, list_steps, max_wait, has_due_time)
         return (injection.attempt(),)
 

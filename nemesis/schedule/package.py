@@ -43,6 +43,12 @@ from weaklink.nemesis.targets import NameKind, NodesByName, Target, list_names
 from weaklink.nemesis.validation.targets import ANY_NODES, TargetScope, read_targets
 
 DEFAULT_EPISODE_DURATION = SECOND
+# How long the fault of an episode waits for its target, which a healthy cluster should have. With
+# a schedule, it may instead find a node that another fault keeps down.
+MAX_EPISODE_WAIT = 30 * SECOND
+MAX_SCHEDULED_WAIT = 5 * SECOND
+
+Schedule = gen.Generator | WaitingFault
 
 
 class EpisodePart(Struct, frozen=True):
@@ -50,6 +56,18 @@ class EpisodePart(Struct, frozen=True):
 
     injections: FaultInjections
     duration: Nanos
+
+
+class EpisodeSchedule(Struct, frozen=True):
+    """The schedule of a fault that starts over in each visit of its episode.
+
+    Attributes:
+        create: Returns the schedule for one visit.
+        has_end: Whether the schedule ends by itself. Any other ends with the visit.
+    """
+
+    create: Callable[[], Schedule]
+    has_end: bool
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -81,7 +99,7 @@ class NemesisPackage(Struct, frozen=True):
     label: FaultLabel | None = None
     targets: Sequence[Target] = ()
     missed_event: str = ""
-    episode_part: EpisodePart | None = None
+    episode_part: EpisodePart | EpisodeSchedule | None = None
 
 
 def build_package(
@@ -150,7 +168,7 @@ def schedule_fault(
         )
 
     triggers, trigger_filters = build_triggers(schedule, name, scope)
-    injections = FaultInjections(fault, name, targets, rng)
+    injections = FaultInjections(fault, name, targets, rng, _choose_max_wait(schedule))
 
     def to_thread(steps: Iterator[Any]) -> gen.Generator:
         # `until` may end the schedule in the middle of an injection, which must then be healed.
@@ -163,28 +181,27 @@ def schedule_fault(
     def follow(nodes: NodesByName) -> gen.Generator:
         return to_thread(injections.after_fault(triggers, schedule, nodes))
 
-    # A fault starts in an episode, after another fault or an event, or at fixed or random times.
-    generator: gen.Generator | WaitingFault
-    episode_part = None
-    if schedule.episode is not UNSET:
-        generator = gen.to_generator(None)
-        default = min(fault.default_duration or DEFAULT_EPISODE_DURATION, DEFAULT_EPISODE_DURATION)
-        duration = default if schedule.duration is UNSET else schedule.duration
-        episode_part = EpisodePart(injections, duration)
-    elif schedule.follows is not UNSET:
-        generator = WaitingFault(schedule.follows, follow)
-    elif schedule.trigger is not UNSET:
-        duration = _require_duration(fault, schedule, "trigger")
-        generator = to_thread(injections.on_trigger(triggers, schedule, duration))
-    elif schedule.start_time is not None:
+    def create_schedule() -> Schedule:
+        # A fault starts after another fault or an event, or at fixed or random times.
+        if schedule.follows is not UNSET:
+            return WaitingFault(schedule.follows, follow)
+        if schedule.trigger is not UNSET:
+            duration = _require_duration(fault, schedule, "trigger")
+            return to_thread(injections.on_trigger(triggers, schedule, duration))
+        if schedule.start_time is None:
+            return to_thread(injections.at_random_times(schedule.interval or interval))
         if schedule.every and schedule.every <= _require_duration(fault, schedule, "every"):
             raise OptionError(("every",), "must be longer than `duration`", OptionCode.OUT_OF_RANGE)
         steps = injections.at_fixed_times(
             schedule.start_time, schedule.every or None, schedule.duration or None
         )
-        generator = to_thread(steps)
-    else:
-        generator = to_thread(injections.at_random_times(schedule.interval or interval))
+        return to_thread(steps)
+
+    generator = create_schedule()  # This also validates the schedule of an episode's fault.
+    episode_part = None
+    if schedule.episode is not UNSET:
+        generator = gen.to_generator(None)
+        episode_part = _make_episode_part(fault, schedule, injections, create_schedule)
 
     return NemesisPackage(
         name=name,
@@ -199,6 +216,34 @@ def schedule_fault(
         missed_event=_describe_missed_event(schedule),
         episode_part=episode_part,
     )
+
+
+def _choose_max_wait(schedule: ScheduleOptions) -> Nanos:
+    if schedule.episode is UNSET:
+        return gen.FOREVER
+    return MAX_EPISODE_WAIT if schedule.is_paced else MAX_SCHEDULED_WAIT
+
+
+def _make_episode_part(
+    fault: FaultDefinition,
+    schedule: ScheduleOptions,
+    injections: FaultInjections,
+    create_schedule: Callable[[], Schedule],
+) -> EpisodePart | EpisodeSchedule:
+    if not schedule.is_paced:
+        return EpisodeSchedule(create_schedule, _has_end(fault, schedule))
+    default = min(fault.default_duration or DEFAULT_EPISODE_DURATION, DEFAULT_EPISODE_DURATION)
+    return EpisodePart(injections, default if schedule.duration is UNSET else schedule.duration)
+
+
+def _has_end(fault: FaultDefinition, schedule: ScheduleOptions) -> bool:
+    """Return whether a fault stops by itself, instead of recurring, lasting or waiting for good."""
+    if schedule.until:
+        return True
+    may_wait = schedule.trigger is not UNSET and not schedule.trigger_timeout
+    if schedule.every or schedule.interval or may_wait:
+        return False
+    return bool(schedule.duration) or fault.default_duration not in (None, gen.FOREVER)
 
 
 def _describe_missed_event(schedule: ScheduleOptions) -> str:
@@ -245,23 +290,25 @@ def compose_packages(packages: Sequence[NemesisPackage]) -> NemesisPackage:
     return NemesisPackage(
         name="+".join(nemeses),
         nemesis=CompositeNemesis(nemeses, conflicts),
-        generator=_combine_schedules(packages),
-        final_generator=_schedule_final_heals(packages),
+        generator=combine_schedules([package.generator for package in packages], packages),
+        final_generator=schedule_final_heals(packages),
     )
 
 
-def _combine_schedules(packages: Sequence[NemesisPackage]) -> gen.Generator:
-    schedules = [package.generator for package in packages]
+def combine_schedules(
+    schedules: Sequence[Schedule], packages: Sequence[NemesisPackage]
+) -> gen.Generator:
+    """Run `schedules` concurrently. Each may follow any of `packages`."""
     waiting = [schedule for schedule in schedules if isinstance(schedule, WaitingFault)]
-    if not waiting:
-        return gen.any(*schedules)
     running = tuple(schedule for schedule in schedules if not isinstance(schedule, WaitingFault))
+    if not waiting:
+        return gen.any(*running)
     labels = {package.name: package.label for package in packages if package.label}
     return FaultChains(AnyGenerator(running), waiting, labels)
 
 
-def _schedule_final_heals(packages: Sequence[NemesisPackage]) -> FinalHeals:
-    """Return the generator that heals all faults at the end of a run.
+def schedule_final_heals(packages: Sequence[NemesisPackage]) -> FinalHeals:
+    """Return the generator that heals all faults at the end of a run, or of an episode.
 
     Faults that need an admin operation, such as adding a member back, are healed last, when no
     other fault can block them. Within each group, those that restart nodes are healed first.

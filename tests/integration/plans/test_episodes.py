@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.fakes.scripted_store import ScriptedStore, StoreRequest, run_script
 from weaklink.harness.analysis.ledger import get_ledger
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.episode_stage import MAX_PENDING_READS
@@ -303,3 +303,41 @@ def test_service_check_that_leaves_the_data_alone_counts_towards_the_final_delay
     last_update = ledger.select(RunStage.WORKLOAD)[-1].call.invoke.time
     assert first_read - last_update >= 5 * SECOND
     assert (first_read - last_check < 5 * SECOND) == counts_check
+
+
+TIMED_CRASH = CRASH | {"label": "crash", "at": "300ms"}
+
+
+@pytest.mark.quick
+def test_schedules_start_over_in_each_visit() -> None:
+    pause = PAUSE | {"episode": "crash", "targets": "nodes(crash)", "follows": "crash.end"}
+    result, history = run(make_plan(TIMED_CRASH, pause, time_limit="3s", rate=50))
+    episodes = find_episodes(history)
+    faults = find_fault_intervals(history)
+    assert result.exit_code == EXIT_OK
+    assert len(episodes) > 1
+    for episode, crash, pause in zip(episodes, faults[::2], faults[1::2], strict=True):
+        assert episode.start + 300 * MS <= crash.start < crash.end <= pause.start
+        assert pause.end <= episode.outcome.healed_at < episode.end
+        assert crash.nodes == pause.nodes == episode.outcome.nodes == ("n2",)
+        assert episode.outcome.replicas is ReplicaOutcome.EQUAL
+
+
+@pytest.mark.parametrize(
+    "schedule", [{"at": "0s"}, {"follows": "crash"}, {"every": "50ms", "duration": "40ms"}]
+)
+def test_fault_without_an_end_is_healed_when_the_others_are_over(schedule: dict[str, str]) -> None:
+    slow = {"episode": "crash", "fault": "slow", "targets": "n1", "delay": "1ms", **schedule}
+    _, history = run(make_plan(TIMED_CRASH, slow, PAUSE))
+    faults = find_fault_intervals(history)
+    (crash,) = (fault for fault in faults if fault.kind == "kill")
+    slow_end = max(fault.end for fault in faults if fault.kind == "packet")
+    assert crash.start < slow_end <= find_episodes(history)[0].outcome.healed_at
+
+
+def test_scheduled_fault_whose_trigger_never_occurs_ends_with_its_episode_as_unknown() -> None:
+    trigger = {"sends": "InstallSnapshot"}
+    result, history = run(make_plan(TIMED_CRASH, PAUSE | {"episode": "crash", "trigger": trigger}))
+    (episode,) = find_episodes(history)
+    assert episode.outcome.skipped_faults == ("pause",)
+    assert result.exit_code == EXIT_UNKNOWN

@@ -195,13 +195,23 @@ def test_search_draws_its_own_faults_in_place_of_episodes() -> None:
 
 
 KILL = {"episode": "a", "fault": "kill"}
+TIMED_KILL = KILL | {"at": "1s", "duration": "1s"}
 
 
 @pytest.mark.parametrize(
     ("keys", "path"),
     [
         ({"nemesis": ["standard", {"fault": "kill", "at": "1s"}]}, "nemesis.1"),
-        ({"nemesis": [KILL | {"at": "1s"}]}, "nemesis.0.at"),
+        ({"nemesis": [KILL | {"at": "1s"}]}, "nemesis.0"),
+        ({"nemesis": [KILL | {"until": "1s"}]}, "nemesis.0.until"),
+        ({"nemesis": [TIMED_KILL, KILL]}, "nemesis.1"),
+        ({"nemesis": [KILL, TIMED_KILL]}, "nemesis.0"),
+        ({"nemesis": [TIMED_KILL | {"duration": "0s"}]}, "nemesis.0.duration"),
+        ({"nemesis": [TIMED_KILL, TIMED_KILL | {"targets": "others"}]}, "nemesis.1.targets"),
+        (
+            {"nemesis": [TIMED_KILL | {"label": "x"}, KILL | {"episode": "b", "follows": "x"}]},
+            "nemesis.1.follows",
+        ),
         ({"nemesis": [KILL, KILL | {"episode": "b"}, KILL]}, "nemesis.2.episode"),
         ({"nemesis": [KILL | {"episode": "two words"}]}, "nemesis.0.episode"),
         ({"nemesis": [{"fault": "standard", "targets": "n1"}]}, "nemesis.0.targets"),
