@@ -813,7 +813,7 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
         "that cannot be put in any valid order (checked in isolation):" in out
         and "cannot be linearized" in out
     )
-    assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<?xml")
+    assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<svg ")
     assert main(["check", "stale.jsonl", "--model", "register", "--json"]) == 1
     (anomaly,) = json.loads(capsys.readouterr().out)["anomalies"]
     assert anomaly["verified"] and anomaly["kind"] and len(anomaly["counterexample"]) <= 6
