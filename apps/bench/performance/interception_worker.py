@@ -24,7 +24,10 @@ from weaklink.harness.drivers.live.links.tcp_relay import TcpRelay
 
 LINK = ("app", "server")
 CHUNK_BYTES = 1 << 16
-IS_BASELINE = bool(importlib.util.find_spec("weaklink.harness.injection.step_interceptor"))
+IS_BASELINE = all(
+    importlib.util.find_spec(f"weaklink.harness.{name}")
+    for name in ("injection", "injection.step_interceptor")
+)
 
 
 def start_recording(interception: Any, on_report: Callable[[object], object]) -> None:
