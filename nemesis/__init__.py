@@ -14,7 +14,7 @@ The high layer turns a plan's `nemesis` into operations:
 - `schedule` decides when a fault starts and ends.
 - `episodes` paces faults by the clients' results instead.
 - `validation` compares a plan's faults with its system.
-- `scenarios` has the `Timeline`, on which generated plans place their faults.
+- `scenarios` has what generated plans draw their faults from.
 """
 
 if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a second copy.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from random import Random
 
 from msgspec.structs import replace
 
@@ -15,36 +14,36 @@ from weaklink.apps.services.building.workload_builder import ApplicationWorkload
 from weaklink.apps.sweep import sweep_cases
 from weaklink.apps.sweep.sweep_cases import make_recording_plan
 from weaklink.checker.proof.gaps import Gap, mark_accepted
-from weaklink.harness.base.durations import format_ms
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.headlines import first_clause
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.fuzz_support import FuzzSupport
-from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, SamplerFactory
+from weaklink.harness.search.random_plans.run_traits import TrafficSource
 from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.scenarios.traits import Traffic
 
-STEP_FAULT_WEIGHT = 5  # Each other kind has a weight from 1 to 3.
+MAX_OCCURRENCE = 6  # Of the step at which a fault strikes.
 
 
 class ApplicationFuzzSupport(FuzzSupport):
     """Records the steps of applications, so that the fuzzer can aim at them."""
 
-    def prepare_samplers(
+    def record_traffic(
         self, plans: Sequence[Plan], executor: ExecutorConfig
-    ) -> tuple[Mapping[str, SamplerFactory], Sequence[Gap]]:
+    ) -> tuple[Mapping[str, TrafficSource], Sequence[Gap]]:
         recorded, gaps = _record_application_steps(plans, executor)
-        samplers = {
-            name: partial(StepFaultSampler, steps) for name, steps in recorded.items() if steps
+        traffic = {
+            name: partial(_describe_traffic, steps) for name, steps in recorded.items() if steps
         }
-        return samplers, gaps
+        return traffic, gaps
 
     def is_optional(self, plan: Plan, operation: str) -> bool:
         builder = build_plan(plan).workload_builder
@@ -53,54 +52,21 @@ class ApplicationFuzzSupport(FuzzSupport):
         return declared is None or declared.min_ok_ops == 0
 
 
-class StepFaultSampler(FaultSampler):
-    """Samples faults for an application whose `steps` were recorded.
-
-    Faults hit only the services and links that had traffic, and start at a step instead of at a log
-    line or a file change.
-    """
-
-    def __init__(
-        self, steps: Sequence[StepEvent], resolved: ResolvedPlan, plans: Sequence[Plan], rng: Random
-    ) -> None:
-        self._steps = steps  # The base class calls `_list_targets`.
-        super().__init__(resolved, plans, rng)
-        self._links = _list_links(steps)
-        assert isinstance(resolved.system, ExternalSystem)
-        # Passing is_simulated=False leaves out power failures.
-        targets = sweep_cases.find_sweep_targets(resolved.system, is_simulated=False)
-        self._step_cases = sweep_cases.list_cases(
-            steps, targets, sweep_cases.DEFAULT_TIME_LIMIT, depth=2
-        )
-        if self._step_cases:
-            self._kinds += ["step"] * STEP_FAULT_WEIGHT
-            self._schedule_modes.remove("trigger")
-
-    def sample_triggered_kill(self) -> ComponentSpec:
-        if self._step_cases:
-            return self._sample_step_fault()
-        return super().sample_triggered_kill()
-
-    def _list_targets(self) -> list[str]:
-        return _select_active_targets(super()._list_targets(), self._system, self._steps)
-
-    def _sample_fault(self, kind: str) -> ComponentSpec:
-        if kind == "step" and self._step_cases:
-            return self._sample_step_fault()
-        return super()._sample_fault(kind)
-
-    def _sample_link(self) -> list[str]:
-        if self._links:
-            return list(self._rng.choice(self._links))
-        return super()._sample_link()
-
-    def _sample_step_fault(self) -> ComponentSpec:
-        """Sample a fault at an early occurrence of a step, favoring the promising steps."""
-        cases = self._step_cases
-        (placed,) = cases[int(len(cases) * self._rng.random() ** 2)].faults
-        duration = format_ms(self.sample_duration_ms(*self._duration_range_ms))
-        varied = {"occurrence": self._rng.randint(1, 6), "duration": duration}
-        return ComponentSpec("step", {**placed.to_spec().options, **varied})
+def _describe_traffic(steps: Sequence[StepEvent], system: System) -> Traffic:
+    """Return the services and links that the `steps` used, and faults at early occurrences."""
+    assert isinstance(system, ExternalSystem)
+    # Passing is_simulated=False leaves out power failures.
+    targets = sweep_cases.find_sweep_targets(system, is_simulated=False)
+    step_faults = []
+    for case in sweep_cases.list_cases(steps, targets, sweep_cases.DEFAULT_TIME_LIMIT, depth=2):
+        (placed,) = case.faults
+        fault = placed.to_spec()
+        step_faults += [
+            replace(fault, options={**fault.options, "occurrence": occurrence})
+            for occurrence in range(1, MAX_OCCURRENCE + 1)
+        ]
+    services = {name for event in steps for name in (event.step.sender, event.step.receiver)}
+    return Traffic(services, _list_links(steps), step_faults)
 
 
 def _list_links(steps: Sequence[StepEvent]) -> list[tuple[str, str]]:
@@ -111,15 +77,6 @@ def _list_links(steps: Sequence[StepEvent]) -> list[tuple[str, str]]:
         for sender, receiver in links
         if sender != receiver and {CLIENTS, DISK}.isdisjoint((sender, receiver))
     )
-
-
-def _select_active_targets(
-    targets: Sequence[str], system: System, steps: Sequence[StepEvent]
-) -> list[str]:
-    """Return the targets that belong to a service that sent or received a request."""
-    active = {name for event in steps for name in (event.step.sender, event.step.receiver)}
-    active |= {node for name in active for node in system.services.get(name, ())}
-    return [target for target in targets if target.partition(".")[0] in active] or list(targets)
 
 
 def _record_application_steps(

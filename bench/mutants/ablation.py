@@ -30,10 +30,14 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search import random_plans
-from weaklink.harness.search.random_plans import FuzzStrategy
+from weaklink.harness.search.random_plans import profiles, strategies
 from weaklink.systems import SEEDED_BUG_MODULES
 
-STRATEGIES = (FuzzStrategy.KEEP_BASE, *random_plans.SIM_STRATEGY_WEIGHTS)
+STRATEGIES = {
+    strategy.name: strategy
+    for strategy in (strategies.KEEP_BASE, *strategies.STRATEGIES)
+    if strategy.sim_weight or strategy is strategies.KEEP_BASE
+}
 ENOUGH_STRATEGIES = 3
 
 
@@ -43,7 +47,7 @@ class StrategySearch(Struct, frozen=True, omit_defaults=True):
     Attributes:
         system: The system that has the bug.
         bug: The name of the seeded bug.
-        strategy: The name of a `FuzzStrategy`.
+        strategy: The name of a `Strategy`.
         seed: The seed of the latest run. The first follows from the other names.
         runs: The number of runs.
         cpu_s: The CPU time for generating, running and checking them.
@@ -85,8 +89,8 @@ def _load_base_plans(system: str) -> list[Plan]:
     return random_plans.select_base_plans([load_plan(path) for path in paths])
 
 
-def _generate_plan(system: str, strategy: FuzzStrategy, seed: int) -> Plan:
-    with patch.object(random_plans, "_choose_strategy", return_value=strategy):
+def _generate_plan(system: str, strategy: str, seed: int) -> Plan:
+    with patch.object(profiles, "_choose_sim_strategy", return_value=STRATEGIES[strategy]):
         return random_plans.generate_plan(_load_base_plans(system), seed)
 
 
@@ -98,7 +102,7 @@ def _run_once(search: StrategySearch) -> StrategySearch:
     """
     options = RunOptions(findings_only=True)
     start = time.process_time()
-    plan = _generate_plan(search.system, FuzzStrategy[search.strategy], search.seed + 1)
+    plan = _generate_plan(search.system, search.strategy, search.seed + 1)
     result = run_plan(inject_bug(plan, "system", search.bug, {}), options)
     cpu_s = round(search.cpu_s + time.process_time() - start, 2)
     search = replace(search, seed=plan.seed, runs=search.runs + 1, cpu_s=cpu_s)
@@ -115,7 +119,7 @@ def search_with_each_strategy(
     """Continue the searches for a bug at an equal pace, and yield those that have advanced."""
     searches = {}
     for strategy in STRATEGIES:
-        key = (bug.system, bug.name, strategy.name)
+        key = (bug.system, bug.name, strategy)
         first_seed = Random(" ".join(key)).randrange(1_000_000_000)
         searches[key] = log.get(key, StrategySearch(*key, first_seed))
     while sum(bool(search.signature) for search in searches.values()) < ENOUGH_STRATEGIES:

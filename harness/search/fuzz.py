@@ -51,9 +51,9 @@ from weaklink.harness.search.random_plans import (
     is_paced_by_measurement,
 )
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
-from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory
 from weaklink.harness.search.random_plans.features import list_used_features
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
+from weaklink.harness.search.random_plans.run_traits import TrafficSource
 from weaklink.harness.search.search_space import (
     describe_search_space,
     describe_single_runs,
@@ -120,8 +120,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._started_plans: set[str] = set()
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
-        self._samplers: dict[str, SamplerFactory] = {}
-        self._sampler_gaps: list[Gap] = []
+        self._traffic: dict[str, TrafficSource] = {}
+        self._traffic_gaps: list[Gap] = []
         self._experience = {plan.system.name: NO_EXPERIENCE for plan in self.plans}
         self._jobs = options.executor.parallelism(self.plans) or 1
         self._max_time = options.max_time
@@ -146,15 +146,15 @@ class _FuzzSource(CaseSource[CampaignResult]):
         plans = self.plans
         yield from map(SearchNotice, [*self._notices, *describe_search_space(plans)])
         yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
-        self._prepare_samplers()
+        self._record_traffic()
         yield map(self._plan_run, self._seeds)
 
-    def _prepare_samplers(self) -> None:
+    def _record_traffic(self) -> None:
         for kind in dict.fromkeys(plan.kind for plan in self.plans):
             plans = [plan for plan in self.plans if plan.kind == kind]
-            samplers, gaps = get_fuzz_support(kind).prepare_samplers(plans, self._executor)
-            self._samplers.update(samplers)
-            self._sampler_gaps += gaps
+            traffic, gaps = get_fuzz_support(kind).record_traffic(plans, self._executor)
+            self._traffic.update(traffic)
+            self._traffic_gaps += gaps
 
     def _plan_run(self, seed: int) -> PlannedRun:
         base = self.plans[choose_base_index(self.plans, seed)]
@@ -164,7 +164,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         plan = generate_plan(
             self.plans,
             seed,
-            self._samplers,
+            self._traffic,
             experience,
             self._choose_run_length(experience),
             is_first_run=is_first_run,
@@ -209,7 +209,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
 
     def list_gaps(self) -> Sequence[Gap]:
         return [
-            *self._sampler_gaps,
+            *self._traffic_gaps,
             *find_plans_not_run(self.plans, self._not_run),
             *(gap for verdicts in self._verdicts for gap in verdicts.find_gaps()),
             *(self._evidence.find_gaps() if self._is_search else ()),

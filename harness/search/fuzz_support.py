@@ -8,20 +8,19 @@ from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.executors.execution import ExecutorConfig
 from weaklink.harness.plan.kind import PlanKind, load_class
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.search.random_plans.fault_schedules import SamplerFactory
+from weaklink.harness.search.random_plans.run_traits import TrafficSource
 
 
 class FuzzSupport:
     """Tells the fuzzer about the base plans of one kind. This class describes standard plans."""
 
-    def prepare_samplers(
+    def record_traffic(
         self, plans: Sequence[Plan], executor: ExecutorConfig
-    ) -> tuple[Mapping[str, SamplerFactory], Sequence[Gap]]:
-        """Find out which faults suit the `plans`, before the campaign's first run.
+    ) -> tuple[Mapping[str, TrafficSource], Sequence[Gap]]:
+        """Find out what the systems of the `plans` do, before the campaign's first run.
 
         Returns:
-            What replaces `FaultSampler`, by the plan's name, and a gap for each plan whose faults
-                could not be determined.
+            Their traffic by the plan's name, and a gap for each plan that could not be recorded.
         """
         return {}, ()
 

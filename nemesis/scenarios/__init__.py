@@ -1,1 +1,14 @@
-"""Scenarios: faults that are placed relative to each other, in multiples of the failover time."""
+"""Scenarios: faults that are placed relative to each other, in multiples of the failover time.
+
+A scenario is a function that adds faults to a `Timeline`, and takes its choices from a random
+stream. `traits` has what it knows of the run, and `tolerated_faults` reads the system's
+declarations.
+
+- `recurring` repeats a few faults about as fast as the cluster recovers.
+- `follow_ups` strikes again while the cluster reacts to a fault.
+- `chains` strikes several times, and then relies on a node that it hit. `chain_steps` has the
+  choices for each step.
+- `random_faults` mixes faults with unrelated schedules. Optional packages add theirs through
+  `fault_variation`.
+- `conditions` has the faults that last: slow links, and one long fault at the end of a run.
+"""

@@ -2,7 +2,7 @@
 
 A live search has time for a few dozen runs, so each must try many things. A run has three parts:
 
-1. One of the strategies of `FollowUpSampler`, as in a simulation.
+1. One of the scenarios that are paced by the failover time, as in a simulation.
 2. Episodes of what happens to a database in production, with a rest after each. The rests let the
    cluster serve, which the checks need for a verdict.
 3. An ending whose effects last: one long fault, or a quiet period.
@@ -20,6 +20,8 @@ from itertools import cycle, islice
 from random import Random
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import MS, SECOND, format_ms, parse_duration
 from weaklink.harness.base.rng import log_uniform
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -29,7 +31,6 @@ from weaklink.harness.interfaces.features import BULK_LOAD
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.random_plans.features import select_half
-from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 from weaklink.harness.search.random_plans.live_targets import (
     MIN_SIZE_WITH_MINORITY,
     ReplicaGroup,
@@ -38,6 +39,7 @@ from weaklink.harness.search.random_plans.live_targets import (
 )
 from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.harness.search.random_plans.run_size import choose_live_failover
+from weaklink.harness.search.random_plans.run_traits import draw_traits
 from weaklink.nemesis.actions import TRIGGER_NODE
 from weaklink.nemesis.catalog import (
     CORRUPT_FILE,
@@ -49,6 +51,8 @@ from weaklink.nemesis.catalog import (
     list_fault_names,
 )
 from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RARE
+from weaklink.nemesis.scenarios.conditions import add_lasting_fault, add_slow_network
+from weaklink.nemesis.scenarios.timeline import Scenario, Timeline
 from weaklink.nemesis.scenarios.tolerated_faults import (
     RECONFIGURATIONS,
     find_tolerated_faults,
@@ -70,8 +74,6 @@ TASK_REPETITIONS = (1.5, 5)  # How often each background task runs.
 MIN_BULK_LOAD_TIME = 8000  # For how long a node stays away while the others take a bulk load.
 POWER_FAILURES = list_fault_names(lambda fault: fault.data_effect is DataEffect.LOSES_UNSYNCED)
 INSTANT_FAULTS = list_fault_names(lambda fault: fault.duration is FaultDuration.INSTANT)
-
-Strategy = Callable[[FollowUpSampler], list[ComponentSpec]]
 
 
 class LiveSchedule:
@@ -162,7 +164,7 @@ class LiveSchedule:
         self._finish(None)
         return self._faults
 
-    def sample_run(self, strategy: Strategy) -> list[ComponentSpec]:
+    def sample_run(self, strategy: Scenario) -> list[ComponentSpec]:
         """Return the faults of all three parts of a run."""
         ending = self._choose_ending()
         self._end = STRATEGY_SHARE * self._length
@@ -185,7 +187,7 @@ class LiveSchedule:
 
     # The first part.
 
-    def _add_strategy(self, strategy: Strategy) -> None:
+    def _add_strategy(self, strategy: Scenario) -> None:
         """Apply a strategy to one group, or to two at the same time if there are several."""
         rng = self._rng
         crash = self._choose_kind("kill", *POWER_FAILURES)
@@ -193,10 +195,9 @@ class LiveSchedule:
         if len(self._groups) > 1:
             groups.append(self._choose_group(besides=groups[0]))
         for group in groups:
-            sampler = self._create_sampler(self._end)
-            faults = strategy(sampler)
+            faults = self._draw_faults(strategy, self._end)
             if rng.random() < 0.25:
-                faults += sampler.sample_network()
+                faults += self._draw_faults(add_slow_network, self._end)
             for fault in faults:
                 options = {"until": format_ms(self._end), **fault.options}
                 if "trigger" in options and "not_before" not in options:  # It may be frequent.
@@ -205,9 +206,13 @@ class LiveSchedule:
                 if parse_duration(options.get("at", 0)) < self._end * MS:
                     self._append(group, ComponentSpec(crash if is_kill else fault.name, options))
 
-    def _create_sampler(self, time_limit: float) -> FollowUpSampler:
+    def _draw_faults(self, scenario: Scenario, time_limit: float) -> list[ComponentSpec]:
         resolved = self._resolved.with_changes(time_limit=round(time_limit) * MS)
-        return FollowUpSampler(resolved, self._rng, self._reconfigurations, self._failover)
+        rng = self._rng
+        traits = draw_traits(resolved, self._reconfigurations, rng, failover_ms=self._failover)
+        timeline = Timeline(replace(traits, kinds=frozenset(self._tolerated)))
+        scenario(timeline, rng)
+        return timeline.to_faults()
 
     def _add_background_tasks(self) -> None:
         """Run tasks on timers, whatever else happens, as an operator's jobs do.
@@ -418,7 +423,7 @@ class LiveSchedule:
 
     def _add_lasting_fault(self) -> None:
         group = self._choose_group(MIN_SIZE_WITH_MINORITY)
-        for fault in self._create_sampler(self._now).sample_lasting_fault():
+        for fault in self._draw_faults(add_lasting_fault, self._now):
             self._append(group, fault)
 
     # Building blocks.

@@ -21,8 +21,11 @@ from weaklink.harness.plan.schema import DEFAULT_RATE, UNLIMITED_RATE
 from weaklink.harness.search.random_plans.boundary_values import LOW_THRESHOLDS
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.experience import Experience
-from weaklink.harness.search.random_plans.follow_up_faults import estimate_failover_ms
-from weaklink.harness.search.random_plans.system_settings import THRESHOLD_OPTIONS, find_durations
+from weaklink.harness.search.random_plans.system_settings import (
+    THRESHOLD_OPTIONS,
+    estimate_failover_ms,
+    find_durations,
+)
 
 OPERATIONS_PER_RUN = (120, 600)
 FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failover time.

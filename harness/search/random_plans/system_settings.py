@@ -9,16 +9,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from weaklink.harness.base.durations import Nanos, parse_duration
+from weaklink.harness.base.durations import MS, Nanos, parse_duration
 from weaklink.harness.base.options import is_duration_option, options_type
 from weaklink.harness.build.components import system_defaults, system_factory
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
+from weaklink.harness.search.random_plans.boundary_values import omit_harness_timeouts
 from weaklink.systems import EXTERNAL_SYSTEMS, STATE_MACHINE_SYSTEMS
 
 # The options of the bundled systems that say how much is collected for a snapshot or a message.
 THRESHOLD_OPTIONS = frozenset({"snapshot_every", "append_batch", "resend_batch"})
 MIN_FUZZED_THRESHOLD = 10  # A smaller value is reached anyway.
+FAILOVER_RANGE_MS = (20, 1600)
+DEFAULT_FAILOVER_MS = 300
 
 
 def is_bundled(plan: Plan) -> bool:
@@ -37,6 +40,15 @@ def get_system_options(resolved: ResolvedPlan) -> dict[str, Any]:
 def find_durations(resolved: ResolvedPlan) -> dict[str, Nanos]:
     """Return the system's own options of the type `Duration` that are not zero, by name."""
     return _select_durations(resolved.spec.name, get_system_options(resolved))
+
+
+def estimate_failover_ms(resolved: ResolvedPlan) -> float:
+    """Return the longest plausible timeout for the failure of a node, in milliseconds."""
+    durations = omit_harness_timeouts(find_durations(resolved))
+    # A session's timeout concerns the failure of a client.
+    times = (time / MS for name, time in durations.items() if "session" not in name)
+    low, high = FAILOVER_RANGE_MS
+    return max((time for time in times if low <= time <= high), default=DEFAULT_FAILOVER_MS)
 
 
 def list_all_durations(resolved: ResolvedPlan) -> list[Nanos]:

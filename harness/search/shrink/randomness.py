@@ -10,7 +10,7 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.search.random_plans import RESEED_OPTIONS
+from weaklink.harness.search.random_plans.profiles import RESEED_OPTIONS
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.plan_times import round_times, shift_times
 

@@ -12,17 +12,17 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import flatten_options, omit_settings
 from weaklink.harness.build.workload_builder import build_plan_workload
 from weaklink.harness.plan.schema import ComponentSpec, PinnedClients, Plan
-from weaklink.harness.search.fault_variation import FAULT_VARIATIONS
-from weaklink.harness.search.random_plans import RESEED_OPTIONS
 from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,
 )
+from weaklink.harness.search.random_plans.profiles import RESEED_OPTIONS
 from weaklink.harness.search.random_plans.system_settings import list_tuning_options
 from weaklink.harness.search.shrink.explicit_faults import omit_keys
 from weaklink.harness.search.shrink.explicit_ops import has_explicit_ops
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.plan_times import round_times
+from weaklink.nemesis.scenarios.fault_variation import FAULT_VARIATIONS
 
 
 def simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:

@@ -353,12 +353,10 @@ def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
     document["system"]["services"]["idle"] = {"command": [*SHOP, "provider", "{client}"]}
     path.write_text(yaml.safe_dump(document))
     plan = build.load_plan(path)
-    samplers, gaps = get_fuzz_support(plan.kind).prepare_samplers([plan], ExecutorConfig(jobs=1))
+    traffic, gaps = get_fuzz_support(plan.kind).record_traffic([plan], ExecutorConfig(jobs=1))
     assert not gaps
 
-    faults = [
-        fault for seed in range(30) for fault in generate_plan([plan], seed, samplers).nemesis
-    ]
+    faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, traffic).nemesis]
     assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
     assert not [
         fault for fault in faults if "idle" in str(fault.options) or "trigger" in fault.options

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from random import Random
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders.timelines import draw_faults
 from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
 from tests.support.options import option_errors
 from weaklink.apps.intercept.actions import DisruptRequests
@@ -16,11 +16,10 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.build.plan_builder import find_plan_errors
-from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.harness.search.shrink.simplification import generate_simpler_plans
 from weaklink.nemesis.actions import CLIENTS
+from weaklink.nemesis.scenarios.random_faults import add_random_fault
 
 SCOPE = {"links": [["api", "store"]], "method": "POST", "path": "/items"}
 
@@ -98,8 +97,8 @@ def test_live_plan_that_cannot_use_relays_is_rejected(keys: dict[str, Any]) -> N
 @pytest.mark.slow
 def test_fuzzer_varies_the_effect_and_keeps_the_scope() -> None:
     plan = load_plan(driver="sim")
-    sampler = FaultSampler(ResolvedPlan(plan), [plan], Random(0))
-    sampled = [fault for _ in range(200) if (fault := sampler.sample_any()).name == "http"]
+    drawn = draw_faults(plan, 0, *[add_random_fault] * 200)
+    sampled = [fault for fault in drawn if fault.name == "http"]
     assert not find_plan_errors(replace(plan, nemesis=tuple(sampled)))
     faults = [fault.options for fault in sampled]
     assert {options.get("effect") for options in faults} == {None, *REPEATABLE_EFFECTS}

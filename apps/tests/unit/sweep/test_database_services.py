@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from random import Random
 
 import pytest
 
+from tests.support.builders.timelines import draw_faults
 from weaklink.apps.sweep.sweep_cases import find_sweep_targets
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
+from weaklink.nemesis.scenarios.random_faults import add_random_fault
 from weaklink.systems.databases.redis.options import RedisOptions
 from weaklink.systems.databases.redis.server import RedisSystem
 from weaklink.systems.databases.sql.postgres.options import PostgresOptions
@@ -32,5 +31,6 @@ def test_sweep_spares_only_volatile_redis(adapter, nodes, options, is_spared):
 
 def test_fuzzer_runs_no_maintenance_on_the_database_of_an_application():
     plan = load_plan(Path(__file__).parents[3] / "plans/services/rq-killed.yaml")
-    sampler = FaultSampler(ResolvedPlan(plan), [plan], Random(0))
-    assert "maintenance" not in {sampler.sample_any().name for _ in range(100)}
+    faults = draw_faults(plan, 0, *[add_random_fault] * 100)
+    assert len(faults) == 100
+    assert "maintenance" not in {fault.name for fault in faults}

@@ -126,7 +126,11 @@ def test_faults_last_longer_if_the_failover_does() -> None:
 
 @pytest.mark.slow
 def test_one_search_has_every_declared_fault_and_task() -> None:
-    plans = generate("etcd", 25)
+    base = load_plan({"system": "etcd", "workload": "register", "driver": "live"})
+    plans: list[Plan] = []
+    for seed in range(25):  # As in a search, each plan knows which faults the earlier ones had.
+        applied = frozenset(fault.name for plan in plans for fault in plan.nemesis)
+        plans.append(generate_plan([base], seed, experience=Experience(applied_faults=applied)))
     faults = [fault for plan in plans for fault in plan.nemesis]
     tolerated = set().union(
         *(ResolvedPlan(plan).system.capabilities.tolerated_faults for plan in plans)
@@ -143,7 +147,7 @@ def test_one_search_has_every_declared_fault_and_task() -> None:
 def test_handover_crashes_the_nodes_on_which_the_next_majority_depends(size: int) -> None:
     keys = {"workload": "register", "driver": "live", "time_limit": "10m", "nodes": size}
     base = ResolvedPlan(load_plan({"system": "etcd", **keys}))
-    faults = LiveSchedule(base, (), NO_EXPERIENCE, 0, Random(0)).sample_run(lambda sampler: [])
+    faults = LiveSchedule(base, (), NO_EXPERIENCE, 0, Random(0)).sample_run(lambda *_: None)
     steps = [fault.options for fault in faults if "together" in fault.options.get("targets", "")]
     lagging, absent, crashed, sources = (step["targets"]["together"] for step in steps[:4])
     assert crashed == lagging

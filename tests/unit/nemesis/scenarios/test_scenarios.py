@@ -1,4 +1,4 @@
-"""A follow-up fault strikes while the cluster reacts to the fault before it."""
+"""Each scenario adds valid faults, which strike at the moments that it is meant for."""
 
 from __future__ import annotations
 
@@ -9,23 +9,27 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders.timelines import draw_faults
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.plan_builder import find_plan_errors, is_runnable
 from weaklink.harness.build.resolved_plan import ResolvedPlan
-from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
+from weaklink.nemesis.scenarios.chains import add_bare_majority, add_chains
+from weaklink.nemesis.scenarios.conditions import add_slow_network
+from weaklink.nemesis.scenarios.follow_ups import add_follow_ups
+from weaklink.nemesis.scenarios.random_faults import add_random_fault
+from weaklink.nemesis.scenarios.recurring import add_churn, add_isolation
 from weaklink.nemesis.scenarios.tolerated_faults import sample_declared_fault
 from weaklink.nemesis.validation.limits import may_destroy_data
 
 
 @pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])
-def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> None:
+def test_follow_ups_have_triggered_overlapping_and_single_faults(system: str) -> None:
     plan = load_plan({"system": system, "workload": "register", "time_limit": "15s"})
     kinds = set()
     for seed in range(10):
-        sampler = FollowUpSampler(ResolvedPlan(plan), Random(seed))
-        faults = [*sampler.sample_network(), *sampler.sample_episodes()]
-        assert is_runnable(replace(plan, nemesis=tuple(faults))), faults
+        faults = draw_faults(plan, seed, add_slow_network, add_follow_ups)
+        assert is_runnable(replace(plan, nemesis=faults)), faults
         kinds |= {"late duplicates" for fault in faults if "duplicate" in fault.options}
         for first, second in pairwise(fault.options for fault in faults if fault.name != "packet"):
             if "trigger" in second:
@@ -41,7 +45,7 @@ def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> N
 def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None:
     system = {"name": "raft", "election_timeout": "100ms", "heartbeat": "20ms", "timeout": "1s"}
     plan = load_plan({"system": system, "workload": "register", "time_limit": "6s"})
-    faults = FollowUpSampler(ResolvedPlan(plan), Random(0)).sample_episodes()
+    faults = draw_faults(plan, 0, add_follow_ups)
     at_nodes = [fault.options for fault in faults if "links" not in fault.options]
     assert (
         0.17 * SECOND
@@ -54,8 +58,7 @@ def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None
 def test_recurring_faults_are_valid(system: str) -> None:
     plan = load_plan({"system": system, "workload": "register", "nodes": 5})
     for seed in range(10):
-        sampler = FollowUpSampler(ResolvedPlan(plan), Random(seed))
-        faults = (*sampler.sample_churn(), *sampler.sample_isolation())
+        faults = draw_faults(plan, seed, add_churn, add_isolation)
         assert not find_plan_errors(replace(plan, nemesis=faults))
 
 
@@ -65,9 +68,8 @@ def test_chains_are_valid_and_have_three_to_six_steps(system: str, nodes: int) -
     resolved = ResolvedPlan(load_plan({"system": system, "workload": "register", "nodes": nodes}))
     lengths = set()
     for seed in range(15):
-        sampler = FollowUpSampler(resolved, Random(seed))
-        chains = sampler.sample_chains()
-        ending = sampler.sample_bare_majority()
+        chains = draw_faults(resolved.plan, seed, add_chains)
+        ending = draw_faults(resolved.plan, seed, add_bare_majority)
         plan = replace(resolved.plan, nemesis=(*chains, *ending))
         assert not find_plan_errors(plan)
         assert not may_destroy_data(plan, resolved.system)
@@ -78,8 +80,8 @@ def test_chains_are_valid_and_have_three_to_six_steps(system: str, nodes: int) -
 
 
 def test_each_chain_waits_for_the_end_of_the_one_before() -> None:
-    resolved = ResolvedPlan(load_plan({"system": "raft", "workload": "register", "nodes": 3}))
-    steps = FollowUpSampler(resolved, Random(0)).sample_chains()
+    plan = load_plan({"system": "raft", "workload": "register", "nodes": 3})
+    steps = draw_faults(plan, 0, add_chains)
     first_steps = [step.options for step in steps if step.options["label"].endswith("-1")]
     assert len(first_steps) > 2
     for number, options in enumerate(first_steps[1:], 1):
@@ -89,14 +91,22 @@ def test_each_chain_waits_for_the_end_of_the_one_before() -> None:
 
 @pytest.mark.slow
 def test_step_selects_only_the_nodes_of_steps_that_it_has_waited_for() -> None:
-    resolved = ResolvedPlan(load_plan({"system": "raft", "workload": "register", "nodes": 3}))
+    plan = load_plan({"system": "raft", "workload": "register", "nodes": 3})
     for seed in range(100):
-        steps = [step.options for step in FollowUpSampler(resolved, Random(seed)).sample_chains()]
+        steps = [step.options for step in draw_faults(plan, seed, add_chains)]
         labels = [step["label"] for step in steps]
         for step in steps:
             if step.get("follows") in labels:
                 later = labels[labels.index(step["follows"]) + 1 :]
                 assert step.get("targets") not in [f"nodes({label})" for label in later]
+
+
+def test_random_periodic_faults_often_share_a_period() -> None:
+    plan = load_plan({"system": "raft", "workload": "register"})
+    faults = draw_faults(plan, 0, *[add_random_fault] * 100)
+    periods = [fault.options["every"] for fault in faults if "every" in fault.options]
+    repeats = sum(first == second for first, second in pairwise(periods))
+    assert len(periods) / 3 < repeats < len(periods) - 1
 
 
 def test_membership_fault_can_remove_one_of_two_nodes() -> None:

@@ -3,20 +3,12 @@
 from __future__ import annotations
 
 from random import Random
-from typing import Any, Protocol
+from typing import Protocol
 
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.plan.schema import ComponentSpec
-
-
-class TimingSampler(Protocol):
-    """Samples times that suit the system under test."""
-
-    def sample_schedule(self) -> dict[str, Any]:
-        """Sample the options that say when a fault starts and ends."""
-
-    def sample_duration_ms(self, low: float, high: float) -> float:
-        """Sample a duration in milliseconds from `low` to roughly `high`."""
+from weaklink.nemesis.scenarios.timeline import Injection
+from weaklink.nemesis.scenarios.traits import RunTraits
 
 
 class FaultVariation(Protocol):
@@ -28,8 +20,8 @@ class FaultVariation(Protocol):
 
     weight: int
 
-    def vary(self, fault: ComponentSpec, timing: TimingSampler, rng: Random) -> ComponentSpec:
-        """Return a random fault that resembles `fault`, with a new schedule."""
+    def vary(self, fault: ComponentSpec, traits: RunTraits, rng: Random) -> Injection:
+        """Return a random fault that resembles `fault`. The fuzzer gives it a schedule."""
 
     def simplify(self, fault: ComponentSpec) -> ComponentSpec:
         """Return a fault that the shrinker should try instead, or `fault` itself."""
