@@ -73,10 +73,10 @@ def describe_empty_image(directory: Path) -> HelperImage:
     """Return the image with this machine's programs, for the project with this directory."""
     python = os.path.realpath(sys.executable)
     prefix = os.path.realpath(sys.base_prefix)
-    packages = list(
-        map(_locate_package, ("weaklink", "msgspec", "weaklink.harness", "weaklink.apps"))
-    )
-    paths = {*filter(os.path.exists, SYSTEM_PATHS), prefix, python, *map(str, packages)}
+    packages = [_locate_package("weaklink"), _locate_package("msgspec")]
+    # In a checkout, the top-level packages are symbolic links to directories elsewhere.
+    linked = {(packages[0] / Path(name).parts[0]).resolve() for name in _COPIED_PACKAGES}
+    paths = {*filter(os.path.exists, SYSTEM_PATHS), prefix, python, *map(str, (*packages, *linked))}
     environment = (
         "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         f"PYTHONPATH={packages[0].parent}:{packages[1].parent}",

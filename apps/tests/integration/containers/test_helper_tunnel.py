@@ -15,6 +15,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from importlib.util import find_spec
 from pathlib import Path
 from random import Random
 
@@ -24,7 +25,7 @@ import pytest
 from weaklink.apps.compose.containers import helper_main, helper_server
 from weaklink.apps.compose.containers.engine import start_thread
 from weaklink.apps.compose.containers.helper_connection import HelperConnection
-from weaklink.apps.compose.containers.helper_image import read_build_context
+from weaklink.apps.compose.containers.helper_image import describe_empty_image, read_build_context
 from weaklink.apps.compose.containers.holder_sockets import TunneledSockets
 from weaklink.apps.compose.containers.workspace import FileUploader
 from weaklink.harness.drivers.live.links.tunnel_end import NO_LINGER
@@ -43,6 +44,20 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (root / name).write_bytes(content)
     (root / "msgspec").symlink_to(Path(msgspec.__file__).parent)
     return root
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    "program",
+    [helper_server.__name__, "weaklink.harness.drivers.live.links.nfqueue_main"],
+)
+def test_both_images_have_the_modules_of_their_programs(image: Path, program: str) -> None:
+    code = f"import sys, {program}; print(*(m for m in sys.modules if m.startswith('weaklink.')))"
+    output = subprocess.check_output([sys.executable, "-S", "-c", code], cwd=image, text=True)
+    mounted = describe_empty_image(image).mounted_paths
+    for module in output.split():
+        source = Path(find_spec(module).origin).resolve()
+        assert any(source.is_relative_to(path) for path in mounted), module
 
 
 @pytest.fixture
