@@ -37,6 +37,7 @@ class GapCode(StrEnum):
 
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"
+    STANDARD_TEST_INCOMPLETE = "standard-test-incomplete"
     RUNS_WITHOUT_VERDICT = "runs-without-verdict"
     FAULTS_NOT_TESTED = "faults-not-tested"
 

@@ -30,7 +30,12 @@ from weaklink.harness.clients.served import PLAIN_READ_OPS
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.catalog import DataEffect, find_recorded_type
-from weaklink.nemesis.recorded.episodes import FailoverOutcome, RecordedEpisode, find_episodes
+from weaklink.nemesis.recorded.episodes import (
+    FailoverOutcome,
+    RecordedEpisode,
+    count_episodes,
+    find_episodes,
+)
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     QuorumLoss,
@@ -278,8 +283,7 @@ def _list_unavailable_episodes(reasons: Mapping[str, str]) -> Iterator[Gap]:
 
 def _find_remaining_episodes(episodes: Sequence[RecordedEpisode]) -> Iterator[Gap]:
     """Yield a gap if the run ended before each of the plan's episodes had run once."""
-    finished = sum(1 for episode in episodes if episode.outcome)
-    if episodes and finished >= episodes[0].header.total:
+    if count_episodes(episodes).is_complete:
         return
     message = "the run ended before its first episode"
     if episodes:

@@ -111,7 +111,8 @@ class CheckerBuilder:
             min_ok_ops=minimum if Verdict.VALID in expected else 0,
             service=thresholds.min_ok_ops_during_faults != 0 and not plan.expects_violation,
             all_faults=thresholds.all_faults_applied,
-            all_episodes=plan.has_episodes and must_be_complete,
+            # A search that ends a run at a deadline knows whether that is a gap.
+            all_episodes=plan.has_episodes and must_be_complete and plan.episode_deadline is None,
             majority_power_loss=has_default_power_loss and must_be_complete,
             unavailable_episodes=plan.unavailable_episodes,
         )

@@ -124,9 +124,12 @@ class EpisodeStage:
     def _run_visits(self) -> Script[None]:
         plan = self._built.plan
         visits = list_visits(plan, self._built.system)
-        deadline = self._runner.now + plan.time_limit
+        start = self._runner.now
         for number, visit in enumerate(cycle(visits), 1):
-            if self._is_over() or (number > len(visits) and self._runner.now >= deadline):
+            elapsed = self._runner.now - start
+            if self._is_over() or (number > len(visits) and elapsed >= plan.time_limit):
+                return
+            if plan.episode_deadline is not None and elapsed > plan.episode_deadline:
                 return
             yield _record(
                 EPISODE_START_F, EpisodeStart(visit.name, visit.target_text, number, len(visits))

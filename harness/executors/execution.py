@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -118,13 +118,21 @@ class ExecutorConfig(Struct, frozen=True):
             yield from filter(None, results)
 
     def poll_unordered(
-        self, fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
+        self,
+        fn: Callable[[T], R],
+        items: Iterable[T],
+        jobs: int,
+        timeout_s: Callable[[T], float],
+        on_progress: Callable[[T, Any], None] = lambda item, value: None,
     ) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
-        """Work like `imap_unordered`, but also yield None every few seconds without a result."""
+        """Work like `imap_unordered`, but also yield None every few seconds without a result.
+
+        `on_progress` receives what local workers pass to `send_progress`, with their item.
+        """
         if not self.dask_scheduler:
             from weaklink.harness.executors.process_pool import poll_unordered
 
-            return poll_unordered(fn, items, jobs, timeout_s)
+            return poll_unordered(fn, items, jobs, timeout_s, on_progress)
         require_libraries("--dask-scheduler", {"distributed": "distributed"}, extra="cluster")
         from weaklink.harness.executors import dask_executor
 

@@ -15,6 +15,8 @@ from time import monotonic, sleep
 from types import ModuleType
 from typing import Any, Generic, NoReturn, TypeVar
 
+from msgspec import Struct
+
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -41,6 +43,20 @@ SHUTDOWN_TIMEOUT_S = 10.0  # The time for a worker to heal faults and stop its n
 EXIT_NEEDS_NEW_WORKER = os.EX_TEMPFAIL
 
 _preloaded_modules: list[str] = []
+_parent_pipes: list[Any] = []  # In a worker, the pipe to the pool.
+
+
+class _Progress(Struct, frozen=True):
+    """A message from a worker that is still busy."""
+
+    value: Any
+
+
+def send_progress(value: object) -> None:
+    """Pass `value` from a task to the pool's `on_progress`. Outside a local worker, do nothing."""
+    for pipe in _parent_pipes:
+        with suppress(OSError):  # The pool has gone, and this process is about to be stopped.
+            pipe.send(_Progress(value))
 
 
 def preload_modules(names: Iterable[str]) -> None:
@@ -79,11 +95,16 @@ def imap_unordered(
 
 
 def poll_unordered(
-    fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
+    fn: Callable[[T], R],
+    items: Iterable[T],
+    jobs: int,
+    timeout_s: Callable[[T], float],
+    on_progress: Callable[[T, Any], None] = lambda item, value: None,
 ) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
     """Work like `imap_unordered`, but also yield None after POLL_INTERVAL_S without a result.
 
     While any task is running, `items` is asked again even if it has had no item before.
+    `on_progress` receives an item, and each value that its task passes to `send_progress`.
     """
     pending = enumerate(items)
     workers: list[_PoolWorker[T, R]] = []
@@ -93,7 +114,7 @@ def poll_unordered(
             free_slots = jobs - len(workers) + len(idle)
             for index, item in islice(pending, free_slots):
                 if not idle:
-                    workers.append(_PoolWorker(fn))
+                    workers.append(_PoolWorker(fn, on_progress))
                     idle.append(workers[-1])
                 idle.pop(0).submit(index, item, timeout_s(item))
 
@@ -129,8 +150,9 @@ def worker_lost_error(exit_status: int | None, *, timed_out: bool) -> Infrastruc
 class _PoolWorker(Generic[T, R]):
     """A worker process that executes one task at a time, and is restarted if it dies."""
 
-    def __init__(self, fn: Callable[[T], R]) -> None:
+    def __init__(self, fn: Callable[[T], R], on_progress: Callable[[T, Any], None]) -> None:
         self._fn = fn
+        self._on_progress = on_progress
         self._task: tuple[int, T]
         self.is_busy = False
         self.deadline = 0.0
@@ -173,11 +195,12 @@ class _PoolWorker(Generic[T, R]):
         """Wait for the current task, and return `(index, item, result)`.
 
         If the worker died, restart it and return an InfrastructureError as the result. If the
-        task needs a new worker, submit it to one and return None.
+        task needs a new worker, submit it to one and return None. Also return None if it has only
+        reported its progress.
         """
         self.is_busy = False
         try:
-            succeeded, value = self.pipe.recv()
+            message = self.pipe.recv()
         except (EOFError, OSError):
             self._process.join()
             if self._is_reused and self._process.exitcode == EXIT_NEEDS_NEW_WORKER:
@@ -188,7 +211,12 @@ class _PoolWorker(Generic[T, R]):
             error = worker_lost_error(self._process.exitcode, timed_out=timed_out)
             self._start()
             return *self._task, error
+        if isinstance(message, _Progress):
+            self.is_busy = True
+            self._on_progress(self._task[1], message.value)
+            return None
         self._is_reused = True
+        succeeded, value = message
         if not succeeded:
             raise value
         return *self._task, value
@@ -209,7 +237,10 @@ class _PoolWorker(Generic[T, R]):
         if not self.pipe.closed:
             # A signal to the process group may have killed the fork server. The worker then seems
             # to have exited while it is still saving its run, but its pipe is still open.
-            wait([self.pipe], SHUTDOWN_TIMEOUT_S)
+            with suppress(EOFError, OSError):
+                while self.pipe.poll(max(0.0, deadline - monotonic())):
+                    if not isinstance(self.pipe.recv(), _Progress):
+                        break
             self.pipe.close()
         self._process.join(max(0.0, deadline - monotonic()))
         self._process.kill()
@@ -245,6 +276,7 @@ def _worker_main(
     log_to_stderr(log_level)
     set_quiet(quiet)
     unshare.enter_user_namespace()  # Must precede the first thread.
+    _parent_pipes.append(pipe)
     serve_tasks(fn, pipe)
 
 

@@ -454,8 +454,7 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
         values["nodes"] = count
 
     if "concurrency" not in values and any(map(is_episodic, values.get("nemesis", ()))):
-        clients = EPISODE_CLIENTS_PER_NODE * values.get("nodes", DEFAULT_NODES)
-        values["concurrency"] = min(clients, MAX_EPISODE_CLIENTS)
+        values["concurrency"] = choose_episode_concurrency(values.get("nodes", DEFAULT_NODES))
 
     if isinstance(values.get("concurrency"), ClientsPerNode):
         clients = values.pop("concurrency") * values.get("nodes", DEFAULT_NODES)
@@ -464,6 +463,11 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             yield OptionError(("concurrency",), message, OptionCode.OUT_OF_RANGE)
         else:
             values["concurrency"] = clients
+
+
+def choose_episode_concurrency(node_count: int) -> int:
+    """Return the default number of clients of a plan with episodes."""
+    return min(EPISODE_CLIENTS_PER_NODE * node_count, MAX_EPISODE_CLIENTS)
 
 
 def count_service_nodes(services: Any) -> int:

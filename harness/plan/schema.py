@@ -51,6 +51,7 @@ NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then us
 STANDARD_TEST = "standard"  # The entry of `nemesis` that stands for the standard episodes.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
+DEFAULT_CONCURRENCY = 10
 
 if TYPE_CHECKING:
     AcceptedGap = str
@@ -64,6 +65,7 @@ MAX_RUNS = 1_000_000
 MIN_RATE = 0.0001  # Operations per second.
 DEFAULT_RATE = 100.0
 _MAX_STANDARD_FAULTS = 30
+_MAX_EPISODE_FAULTS = 5  # In a row, in one episode of a search.
 _MAX_FAULT_TIME = 60 * SECOND  # For one fault of an episode, with its failover and recovery.
 UNLIMITED_RATE = math.inf
 MAX_NAME_LENGTH = 80
@@ -469,7 +471,7 @@ class PlanDocument(Options, kw_only=False):
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
     wait_until_ready: bool = False
-    concurrency: _Concurrency = 10
+    concurrency: _Concurrency = DEFAULT_CONCURRENCY
     rate: _Rate | None = None
     burst_on_role_change: _NonNegative = 0
     pinned_clients: PinnedClients = PinnedClients()
@@ -609,6 +611,8 @@ class Plan(PlanDocument):
             `cell`, it is the same whether the cell runs alone or as part of its matrix.
         matrix_display: What the table of that matrix shows.
         pinned_fields: The fields that `fuzz` must not vary, such as "workload.keys".
+        episode_deadline: For how long a search lets the run start episodes. It is not saved, so a
+            saved plan reaches the episode that failed, however slow the machine is.
     """
 
     path: Path | None = None
@@ -619,6 +623,7 @@ class Plan(PlanDocument):
     source_cell: Mapping[str, str] = {}
     matrix_display: MatrixDisplay = MatrixDisplay()
     pinned_fields: frozenset[str] = frozenset()
+    episode_deadline: Nanos | None = None
 
     def pins_setting(self, name: str) -> bool:
         """Return whether `fuzz` must not vary one of the system's settings."""
@@ -667,7 +672,10 @@ class Plan(PlanDocument):
         if not self.has_episodes:
             return self.time_limit
         faults = _MAX_STANDARD_FAULTS if self.has_standard_test else len(self.nemesis)
-        return self.time_limit + faults * self.nodes * (_MAX_FAULT_TIME + self.final_read_delay)
+        fault_time = _MAX_FAULT_TIME + self.final_read_delay
+        if self.episode_deadline is not None:
+            return self.episode_deadline + _MAX_EPISODE_FAULTS * fault_time
+        return self.time_limit + faults * self.nodes * fault_time
 
     @property
     def expects_violation(self) -> bool:

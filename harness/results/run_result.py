@@ -24,6 +24,7 @@ from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.nemesis.recorded.episodes import EpisodeTotals
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 
@@ -47,6 +48,7 @@ class RunObservations(Struct, frozen=True, kw_only=True):
         trigger_hits: The event, role and fault of each triggered injection.
         file_kinds: The kinds of file that a live run stored and damaged.
         recovery_times: How long the failovers and restarts of a live run took.
+        episodes: How far it got with its episodes.
         sections: What optional packages have added.
     """
 
@@ -54,6 +56,7 @@ class RunObservations(Struct, frozen=True, kw_only=True):
     trigger_hits: frozenset[AimedFault] = frozenset()
     file_kinds: FileKinds = FileKinds()
     recovery_times: RecoveryTimes = RecoveryTimes()
+    episodes: EpisodeTotals = EpisodeTotals()
     sections: tuple[ResultSection, ...] = ()
 
     def find_section(self, section_type: type[SectionT]) -> SectionT | None:

@@ -51,6 +51,7 @@ from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.driving import RunStart
 from weaklink.harness.run.options import RunOptions
 from weaklink.nemesis.catalog import get_declared_name
+from weaklink.nemesis.recorded.episodes import count_episodes, find_episodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 from weaklink.nemesis.recorded.overlaps import find_overlapping_faults
 from weaklink.nemesis.validation.limits import warn_untolerated_faults
@@ -113,6 +114,7 @@ def build_run_result(
         stop_reason=run.alarm.description if run.alarm else run.driver_result.stop_reason,
         fault_overlaps=find_overlapping_faults(faults, fault_names),
         recovery_times=recovery_times,
+        episodes=count_episodes(find_episodes(history)),
         nearby_faults=describe_faults_near_violation(history, check_results, outcomes),
         trigger_hits=find_trigger_hits(plan, history, faults, system),
         assertion_coverage=node_reports.assertion_coverage(history),

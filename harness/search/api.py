@@ -9,6 +9,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import parse_duration_option
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.executors.execution import ExecutorConfig
@@ -60,7 +62,7 @@ def chaos(
 def fuzz(
     plan: str | Path,
     *overrides: str,
-    max_time: str = "60s",
+    max_time: str | None = None,
     seed: int | None = None,
     jobs: int | None = None,
     results_dir: str | Path = "results",
@@ -69,6 +71,7 @@ def fuzz(
     """Run random variations of plans, and shrink and save their failures.
 
     The arguments are those of `chaos`. `plan` may also name a system, as for `weaklink fuzz`.
+    By default, the search lasts 60 s, after the standard test with which a live one begins.
 
     Returns:
         The result. Unknown verdicts are tolerated, unless no run has another verdict.
@@ -76,7 +79,9 @@ def fuzz(
     Raises:
         UserError: If a plan or an argument is invalid, or every plan expects a failure.
     """
-    options = build_options(overrides, max_time, seed, jobs, results_dir)
+    duration = "60s" if max_time is None else max_time
+    options = build_options(overrides, duration, seed, jobs, results_dir)
+    options = replace(options, has_default_time=max_time is None)
     return run_search(fuzz_search([to_plan_name(plan)], options), on_event or ignore_event)
 
 

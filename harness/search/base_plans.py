@@ -26,6 +26,7 @@ from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.harness.search.random_plans.features import get_features
 from weaklink.harness.search.search_space import list_searched_faults
 from weaklink.nemesis.catalog import IO_ERROR
+from weaklink.nemesis.episodes.expansion import STORAGE_FAULTS
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 
@@ -102,7 +103,7 @@ def exclude_unavailable_faults(plan: Plan) -> Plan:
         excluded = {**plan.fuzz.excluded_faults, IO_ERROR.name: "A simulation cannot inject them."}
         return replace(plan, fuzz=replace(plan.fuzz, excluded_faults=excluded))
     excluded = dict(plan.fuzz.excluded_faults)
-    for name in list_searched_faults(resolved):
+    for name in dict.fromkeys((*list_searched_faults(resolved), *STORAGE_FAULTS)):
         if reason := explain_unavailable_fault(plan, resolved.system, name):
             excluded[name] = reason
     return replace(plan, fuzz=replace(plan.fuzz, excluded_faults=excluded))

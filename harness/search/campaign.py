@@ -67,6 +67,7 @@ from weaklink.harness.search.case_source import (
     PollingIterator,
     RunAssessment,
 )
+from weaklink.harness.search.episode_progress import EpisodeRate, EpisodeReporter, EpisodeTally
 from weaklink.harness.search.events import (
     CampaignProgress,
     FailureFound,
@@ -79,6 +80,7 @@ from weaklink.harness.search.events import (
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
 from weaklink.harness.search.shrink.saved_run import ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
+from weaklink.nemesis.recorded.episodes import EpisodeStart
 
 R = TypeVar("R")
 
@@ -98,6 +100,8 @@ class CampaignOptions(Struct, frozen=True):
         executor: Where the runs execute.
         junit_path: The JUnit XML file to write, if any.
         fail_fast: Whether to start no run or shrinking after a failure that is not accepted.
+        has_default_time: Whether the user left `max_time` open. It then counts from the end of the
+            standard tests with which a live `fuzz` begins.
     """
 
     overrides: PlanOverrides
@@ -105,6 +109,7 @@ class CampaignOptions(Struct, frozen=True):
     executor: ExecutorConfig
     junit_path: Path | None = None
     fail_fast: bool = False
+    has_default_time: bool = False
 
     def select_required_plans(self, plan_count: int) -> set[int]:
         """Return the indexes of the plans that this shard must run.
@@ -131,7 +136,8 @@ class RunTask(Struct, frozen=True):
         known_signatures: Failures that were already seen. A recurrence is only counted.
         retried_signature: The failure of which the plan is a saved example, or "".
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        is_screening: As in `PlannedRun`, like `is_cancelable`, `scope` and `replays_failure`.
+        is_screening: As in `PlannedRun`, like `is_cancelable`, `scope`, `replays_failure` and
+            `restarts_clock`.
         accepted_failures: The reason for each signature that is accepted for `scope`.
         started: The time after which the run's directory is named, if `command` refers to it.
     """
@@ -146,6 +152,7 @@ class RunTask(Struct, frozen=True):
     scope: AcceptanceScope | None = None
     accepted_failures: Mapping[str, str] = {}
     replays_failure: bool = True
+    restarts_clock: bool = False
     started: datetime | None = None
 
     @property
@@ -194,6 +201,8 @@ class Campaign(Generic[R]):
         self._saved_accepted: dict[AcceptanceScope | None, set[str]] = {}  # Holds signatures.
         self._entries_by_scope: dict[AcceptanceScope, PlanFileTally] = {}  # They count no runs.
         self._failed_plan_files: set[Path] = set()
+        self._episodes = EpisodeTally()
+        self._episode_rate: EpisodeRate | None = None  # As of the end of the latest run.
         for plan in source.plans:  # Report an invalid file before the first run.
             self._load_accepted_failures(get_acceptance_scope(plan))
 
@@ -272,7 +281,9 @@ class Campaign(Generic[R]):
         scheduled: deque[RunTask | ShrinkTask] = deque()
         supply = PollingIterator(lambda: scheduled.popleft() if scheduled else next(tasks, None))
         execute = partial(_execute_task, self._results_dir, self._source.retention)
-        results = self._options.executor.poll_unordered(execute, supply, jobs, _task_timeout)
+        results = self._options.executor.poll_unordered(
+            execute, supply, jobs, _task_timeout, self._record_episode
+        )
 
         with closing(results):
             for completion in results:
@@ -280,6 +291,8 @@ class Campaign(Generic[R]):
                 if completion is None:
                     if self._source.is_stopped:
                         break
+                    if self._episodes.describe_current():
+                        yield from self._report_progress()
                     continue
                 _, task, result = completion
                 yield from self._record_completion(task, result)
@@ -297,6 +310,10 @@ class Campaign(Generic[R]):
             _, canceled = self._in_flight.popitem()
             if (saved := self._load_saved_outcome(canceled)) and saved.directory:
                 delete_run_directory(saved.directory)
+
+    def _record_episode(self, task: RunTask | ShrinkTask, episode: EpisodeStart) -> None:
+        assert isinstance(task, RunTask)
+        self._episodes.begin_episode(task.command, task.plan.name, episode)
 
     def _record_completion(
         self,
@@ -440,6 +457,7 @@ class Campaign(Generic[R]):
             is_screening=run.is_screening,
             is_cancelable=run.is_cancelable,
             replays_failure=run.replays_failure,
+            restarts_clock=run.restarts_clock,
             scope=run.scope,
             accepted_failures=self._load_accepted_failures(run.scope),
             started=started,
@@ -464,7 +482,14 @@ class Campaign(Generic[R]):
         self._in_flight.pop(task.command, None)
         if task.started and not self._locate_saved_plan(task.plan, task.started).exists():
             outcome = replace(outcome, reproduce="")  # The run's directory was not kept.
-        self._budget.finish_run(outcome, time.monotonic())
+        now = time.monotonic()
+        if task.restarts_clock:
+            self._deadline = now + self._options.max_time / SECOND
+            self._budget.extend(self._deadline)
+        if not task.plan.driver.is_simulated:
+            self._episodes.finish_run(task.command, outcome.episodes.finished)
+            self._episode_rate = self._episodes.measure_rate(now - self._start)
+        self._budget.finish_run(outcome, now)
         self._stats.time_use = self._budget.time_use
         return self._count_run(task, outcome, self._source.assess(task.plan, outcome))
 
@@ -540,8 +565,10 @@ class Campaign(Generic[R]):
         if time.monotonic() - self._last_progress > PROGRESS_INTERVAL_S:
             self._last_progress = time.monotonic()
             self._save_stats()
-            if self._last_progress < self._deadline:  # Otherwise the result follows.
-                yield CampaignProgress([run.exit_code for run in self._outcomes])
+            episode = self._episodes.describe_current()
+            if episode or self._last_progress < self._deadline:  # Otherwise the result follows.
+                rate = self._episodes.measure_rate(self._last_progress - self._start)
+                yield CampaignProgress([run.exit_code for run in self._outcomes], episode, rate)
 
     def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
         """Save a shrunk plan as the way to reproduce the failure with this signature."""
@@ -621,6 +648,7 @@ class Campaign(Generic[R]):
             accepted=self._accepted_runs,
             failed_plan_files=sorted(self._failed_plan_files),
             time_use=self._stats.time_use,
+            episode_rate=self._episode_rate,
         )
 
     def _load_triage(self) -> TriageReport:
@@ -656,6 +684,7 @@ def _execute_task(
     """
     if isinstance(task, RunTask):
         retention = Retention.FAILURES if task.is_shrunk_example else retention
+        reports_episodes = task.plan.has_episodes and not task.plan.driver.is_simulated
         options = RunOptions(
             results_dir=results_dir,
             command=task.command,
@@ -665,6 +694,7 @@ def _execute_task(
             accepted_failures=task.accepted_failures,
             replay_failure=task.replays_failure,
             is_cancelable=task.is_cancelable,
+            on_status=EpisodeReporter().update if reports_episodes else None,
         )
         return run_catching_errors(task.plan, options)
     try:

@@ -18,6 +18,7 @@ from weaklink.harness.publishing.matrices import MatrixResult
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.results.triage import TriageReport
+from weaklink.harness.search.episode_progress import EpisodeRate
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
@@ -60,6 +61,7 @@ class CampaignResult(Struct, frozen=True):
         matrices: For `chaos`, the result of each plan that has a matrix.
         time_use: Where the wall time went, without shrinking. None if no run was live.
         untested: For `fuzz`, lines that say which faults, sizes and settings no run had, and why.
+        episode_rate: How many episodes the live runs finished, and how fast. None without any.
     """
 
     exit_code: int
@@ -79,6 +81,7 @@ class CampaignResult(Struct, frozen=True):
     matrices: Sequence[MatrixResult] = ()
     time_use: TimeUse | None = None
     untested: Sequence[str] = ()
+    episode_rate: EpisodeRate | None = None
 
     @property
     def passed(self) -> bool:
@@ -103,6 +106,8 @@ class CampaignResult(Struct, frozen=True):
         for reason in self.unknown_reasons:
             lines += [f"unknown verdict: {reason.message}", *_indent(reason.remedy)]
             lines.append(f"  Reproduce: {reason.reproduce}")
+        if self.episode_rate:
+            lines.append(self.episode_rate.describe())
         if self.time_use:
             lines.append(self.time_use.describe())
         lines += self.untested

@@ -30,6 +30,7 @@ class PlannedRun(Struct, frozen=True):
         scope: The plan file and cell whose accepted failures apply to the run, if any.
         command: The command that reproduces the run, if that is not a run of its plan file.
         replays_failure: Whether a simulated failure is repeated, to see if it reproduces.
+        restarts_clock: Whether the campaign's time starts over when the run ends.
     """
 
     plan: Plan
@@ -39,6 +40,7 @@ class PlannedRun(Struct, frozen=True):
     scope: AcceptanceScope | None = None
     command: str = ""
     replays_failure: bool = True
+    restarts_clock: bool = False
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.

@@ -17,6 +17,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.search.episode_progress import EpisodeRate
 
 R = TypeVar("R")
 
@@ -37,10 +38,12 @@ class CampaignStarted(SearchEvent, frozen=True):
     Attributes:
         description: What is being tested.
         seed: The seed of the first new run.
+        has_standard_test: Whether the search begins with the standard test.
     """
 
     description: str
     seed: int
+    has_standard_test: bool = False
 
 
 class RunFinished(SearchEvent, frozen=True):
@@ -65,9 +68,17 @@ class FailureFound(SearchEvent, frozen=True):
 
 
 class CampaignProgress(SearchEvent, frozen=True):
-    """A report every few seconds, with the `exit_codes` of the runs so far."""
+    """A report every few seconds.
+
+    Attributes:
+        exit_codes: Those of the runs so far.
+        episode: The plan and the episode that a live run has reached, or "".
+        episode_rate: The episodes that live runs have finished so far, if any.
+    """
 
     exit_codes: Sequence[int]
+    episode: str = ""
+    episode_rate: EpisodeRate | None = None
 
 
 class ShrinkStarted(SearchEvent, frozen=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import combinations, count
+from itertools import chain, combinations, count
 
 from msgspec.structs import replace
 
@@ -52,6 +52,7 @@ from weaklink.harness.search.random_plans import (
 )
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.features import list_used_features
+from weaklink.harness.search.random_plans.live_plans import limit_episodes
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
 from weaklink.harness.search.random_plans.run_traits import TrafficSource
 from weaklink.harness.search.search_space import (
@@ -61,6 +62,8 @@ from weaklink.harness.search.search_space import (
     describe_untested_faults,
     list_searched_faults,
 )
+from weaklink.harness.search.standard_tests import StandardTests
+from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 # The errors with which a program may react to settings that it cannot use.
@@ -116,7 +119,10 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._first_seed -= self._first_seed % (len(self.plans) * ROUNDS_PER_ORDER)
         self._seeds = options.executor.select_shard(count(self._first_seed))
         self._is_search = options.max_time > 0  # Otherwise it only repeats one run.
-        self._not_run = self._select_required_plans() if self._is_search else set()
+        required_seeds = self._select_required_seeds() if self._is_search else {}
+        self._not_run = set(required_seeds)
+        self._standard_tests = StandardTests(self.plans, required_seeds)
+        self._has_default_time = options.has_default_time
         self._started_plans: set[str] = set()
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
@@ -134,20 +140,25 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._runs_by_plan = Counter[int]()
         self._overlaps: dict[str, set[FaultPair]] = {plan.system.name: set() for plan in self.plans}
 
-    def _select_required_plans(self) -> set[int]:
-        """Return the indexes of this shard's plans in the first round that has all of them."""
+    def _select_required_seeds(self) -> dict[int, int]:
+        """Return this shard's seeds in the first round that has all plans, by the plan's index."""
         size = len(self.plans)
         seeds_until_full_round = -self._first_seed % (size * FULL_ROUND_PERIOD)
         start = self._first_seed + seeds_until_full_round
         seeds = self._executor.select_shard(range(self._first_seed, start + size))
-        return {choose_base_index(self.plans, seed) for seed in seeds if seed >= start}
+        return {choose_base_index(self.plans, seed): seed for seed in seeds if seed >= start}
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         plans = self.plans
         yield from map(SearchNotice, [*self._notices, *describe_search_space(plans)])
-        yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
+        standard_tests = self._standard_tests.plans
+        description = f"generated from {pluralize(len(plans), 'plan')}"
+        yield CampaignStarted(description, self._first_seed, bool(standard_tests))
         self._record_traffic()
-        yield map(self._plan_run, self._seeds)
+        other_seeds = (seed for seed in self._seeds if seed not in standard_tests)
+        yield chain(
+            map(self._plan_standard_test, standard_tests.values()), map(self._plan_run, other_seeds)
+        )
 
     def _record_traffic(self) -> None:
         for kind in dict.fromkeys(plan.kind for plan in self.plans):
@@ -155,6 +166,13 @@ class _FuzzSource(CaseSource[CampaignResult]):
             traffic, gaps = get_fuzz_support(kind).record_traffic(plans, self._executor)
             self._traffic.update(traffic)
             self._traffic_gaps += gaps
+
+    def _plan_standard_test(self, plan: Plan) -> PlannedRun:
+        base = self.plans[choose_base_index(self.plans, plan.seed)]
+        if not self._has_default_time:
+            plan = limit_episodes(plan, max(0, self._unspent_time))
+        scope = get_acceptance_scope(base)
+        return PlannedRun(plan, scope=scope, restarts_clock=self._has_default_time)
 
     def _plan_run(self, seed: int) -> PlannedRun:
         base = self.plans[choose_base_index(self.plans, seed)]
@@ -181,9 +199,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
         bounds = LiveRunLength().fit_into(self._max_time, min(3, len(self.plans)))
         # A base plan needs two runs to use all spellings and tasks.
         bounds = bounds.prefer_runs(self._max_time, 2 * len(self.plans), experience.mean_overhead)
-        if not self._not_run:
-            return bounds
-        return bounds.fit_into(self._unspent_time, len(self._not_run), experience.mean_overhead)
+        run_count = max(1, len(self._not_run))
+        return bounds.fit_into(self._unspent_time, run_count, experience.mean_overhead)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         self._unspent_time -= round(result.duration_s * SECOND / self._jobs)
@@ -193,7 +210,10 @@ class _FuzzSource(CaseSource[CampaignResult]):
             base_index = choose_base_index(self.plans, plan.seed)
             self._not_run.discard(base_index)
             self._runs_by_plan[base_index] += 1
-            self._verdicts[base_index].add(result)
+            if plan.has_standard_test:
+                self._assess_standard_test(result)
+            if not (plan.has_standard_test and result.exit_code == EXIT_UNKNOWN):  # It has a gap.
+                self._verdicts[base_index].add(result)
             self._evidence.add(self.plans[base_index], result)
             self._events.add_run(self.plans[base_index], result)
             self._overlaps[plan.system.name] |= result.fault_overlaps
@@ -201,15 +221,21 @@ class _FuzzSource(CaseSource[CampaignResult]):
             if result.ops:
                 self._used_sizes.add(plan.nodes)
                 self._varied_settings.update(settings)
-                self._used_features.update(list_used_features(plan))
+                self._used_features.update(list_used_features(_omit_unreached(plan, result)))
             if not plan.driver.is_simulated:
                 system = plan.system.name
                 self._experience[system] = self._experience[system].with_run(result)
         return RunAssessment(replace(result, fault_overlaps=frozenset()), settings=settings)
 
+    def _assess_standard_test(self, result: RunResult) -> None:
+        self._standard_tests.add(result)
+        if self._has_default_time:
+            self._unspent_time = self._max_time
+
     def list_gaps(self) -> Sequence[Gap]:
         return [
             *self._traffic_gaps,
+            *self._standard_tests.find_gaps(),
             *find_plans_not_run(self.plans, self._not_run),
             *(gap for verdicts in self._verdicts for gap in verdicts.find_gaps()),
             *(self._evidence.find_gaps() if self._is_search else ()),
@@ -224,7 +250,11 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self.plans, applied_faults, self._used_sizes, self._varied_settings, self._used_features
         )
         run_once = [self.plans[index] for index, runs in self._runs_by_plan.items() if runs == 1]
-        return [*describe_untested_faults(self.plans), *unreached, *describe_single_runs(run_once)]
+        return [
+            *describe_untested_faults(self.plans, applied_faults),
+            *unreached,
+            *describe_single_runs(run_once),
+        ]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
         if not self._is_search:
@@ -253,6 +283,15 @@ class _FuzzSource(CaseSource[CampaignResult]):
             fault_runs=dict(sorted(self._fault_runs.items())),
             missing_fault_pairs=sorted(missing) if counts_pairs else None,
         )
+
+
+def _omit_unreached(plan: Plan, result: RunResult) -> Plan:
+    """Return a generated plan without the drawn episodes for which its run had no time."""
+    unreached = group_episodes(plan.nemesis)[result.episodes.finished :]
+    if not unreached:
+        return plan
+    _, entries = unreached[0]
+    return replace(plan, nemesis=plan.nemesis[: entries[0]])
 
 
 def _excuse_rejected_settings(

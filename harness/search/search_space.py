@@ -27,7 +27,6 @@ from weaklink.harness.search.random_plans.cluster_config import (
     list_fuzzable_settings,
 )
 from weaklink.harness.search.random_plans.features import get_features, list_searched_spellings
-from weaklink.harness.search.random_plans.live_schedule import POWER_FAILURES
 from weaklink.harness.search.random_plans.stalls import may_generate_stalls
 from weaklink.harness.search.random_plans.strict_directories import may_have_strict_directories
 from weaklink.nemesis.catalog import (
@@ -38,6 +37,7 @@ from weaklink.nemesis.catalog import (
     STALL,
     get_declared_name,
 )
+from weaklink.nemesis.scenarios.single_faults import POWER_FAILURES
 from weaklink.nemesis.scenarios.tolerated_faults import (
     DISK_LOSSES,
     find_tolerated_faults,
@@ -82,10 +82,13 @@ def describe_search_space(plans: Sequence[Plan]) -> Iterator[str]:
     yield from dict.fromkeys(_describe_rejected_settings(servers))
 
 
-def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
+def describe_untested_faults(
+    plans: Sequence[Plan], applied_faults: Collection[str] = ()
+) -> list[str]:
     """Return a line for each reason why a system never gets some faults, for the final summary.
 
-    The guarantees of one system count together, as do the cells of a matrix.
+    The guarantees of one system count together, as do the cells of a matrix. The standard test may
+    have applied faults that are not declared, which are then among the `applied_faults`.
     """
     bases = list(map(ResolvedPlan, plans))
     servers = [base for base in bases if isinstance(base.system, ExternalSystem)]
@@ -97,7 +100,7 @@ def describe_untested_faults(plans: Sequence[Plan]) -> list[str]:
             if name not in planned and (base.plan.path, name) not in searched:
                 names_by_reason.setdefault(reason, {})[name] = None
         if is_paced_by_measurement(base.plan):
-            for name in _list_other_faults([base], planned):
+            for name in _list_other_faults([base], {*planned, *applied_faults}):
                 if (base.plan.path, name) not in searched and _is_supported(base, name):
                     reason = _NO_POWER_FAILURES if name == LOSE_UNSYNCED.name else _NOT_DECLARED
                     names_by_reason.setdefault(reason, {})[name] = None

@@ -48,6 +48,10 @@ class CampaignBudget:
         self._live_runs = TimeUse()
         self._virtual_runs_s = 0.0  # Runs in virtual time have no `time_use`.
 
+    def extend(self, deadline_s: float) -> None:
+        """Record that the campaign starts new runs until a later time."""
+        self._max_time_s = deadline_s - self._start_s
+
     def request_shrink(self, failed: RunResult) -> None:
         """Queue a failed run for shrinking."""
         self._queue.append(failed)

@@ -25,7 +25,7 @@ from weaklink.nemesis.tolerance import NO_LIMIT
 from weaklink.nemesis.validation.declarations import list_default_faults
 
 # The standard test has these even for a system that declares no faults. The first is preparation.
-_STORAGE_FAULTS = ("slow-disk", "lose-unsynced", "torn-write")
+STORAGE_FAULTS = ("slow-disk", "lose-unsynced", "torn-write")
 _NO_STORAGE = (
     "Maelstrom's nodes need not store anything. If yours do, add "
     "`fuzz: {tolerated_faults: [kill]}`."
@@ -91,7 +91,7 @@ def _find_reason(faults: Sequence[ComponentSpec], explain: FaultObstacle) -> str
 
 def _list_expected_faults(system: System) -> set[str]:
     """Return the faults that the test has, unless there is a reason against them."""
-    return {*list_default_faults(system), *_STORAGE_FAULTS, *system.capabilities.tolerated_faults}
+    return {*list_default_faults(system), *STORAGE_FAULTS, *system.capabilities.tolerated_faults}
 
 
 def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> str:

@@ -110,6 +110,33 @@ class RecordedEpisode(Struct, frozen=True):
         return f"{self.header.position}: {self.label}"
 
 
+class EpisodeTotals(Struct, frozen=True):
+    """How far a run got with its episodes.
+
+    Attributes:
+        finished: How many visits ended.
+        planned: How many the plan has, or 0 if none began.
+        duration: The time from the start of the first to the end of the last.
+    """
+
+    finished: int = 0
+    planned: int = 0
+    duration: Nanos = 0
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether each visit of the plan has ended at least once."""
+        return self.finished >= self.planned > 0
+
+
+def count_episodes(episodes: Sequence[RecordedEpisode]) -> EpisodeTotals:
+    """Return the totals of all episodes of a history."""
+    if not episodes:
+        return EpisodeTotals()
+    finished = sum(1 for episode in episodes if episode.outcome)
+    return EpisodeTotals(finished, episodes[0].header.total, episodes[-1].end - episodes[0].start)
+
+
 def find_episodes(history: History) -> list[RecordedEpisode]:
     """Return the episodes of a history in order."""
     ends = _read_records(history, EPISODE_END_F, EpisodeEnd)

@@ -11,4 +11,11 @@ declarations.
 - `random_faults` mixes faults with unrelated schedules. Optional packages add theirs through
   `fault_variation`.
 - `conditions` has the faults that last: slow links, and one long fault at the end of a run.
+
+Only live runs use the others, each as one episode.
+
+- `single_faults` has brief faults, maintenance tasks, and crashes at file operations.
+- `production` has stalls, bulk loads, slow disks and busy operators.
+- `two_groups` strands the work that spans two shards or services.
+- `damage` corrupts the files of a minority.
 """

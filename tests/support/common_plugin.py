@@ -158,7 +158,7 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Execute runs in the test's own process, and skip plotting."""
 
     def run_sequentially(
-        fn: Any, items: Iterable[Any], workers: int, timeout_s: Any
+        fn: Any, items: Iterable[Any], workers: int, timeout_s: Any, on_progress: Any = None
     ) -> Iterator[Any]:
         return ((index, item, fn(item)) for index, item in enumerate(items))
 

@@ -74,8 +74,11 @@ def print_event(options: CampaignOptions, event: SearchEvent) -> None:
     match event:
         case SearchNotice(message):
             echo_progress(message)
-        case CampaignStarted(description, seed) if options.max_time:
+        case CampaignStarted(description, seed, has_standard_test) if options.max_time:
             duration = format_duration(options.max_time)
+            if has_standard_test:
+                relation = " after" if options.has_default_time else ", beginning with"
+                duration += f"{relation} the standard test"
             echo_progress(f"{description}, seeds from {seed}, for {duration}")
         case CampaignStarted(description, seed):
             echo_progress(f"{description}, seed {seed}")
@@ -87,14 +90,25 @@ def print_event(options: CampaignOptions, event: SearchEvent) -> None:
         case ShrinkStarted(name, time_limit):
             duration = format_duration(time_limit)
             echo_progress(f"{name}: shrinking the plan for up to {duration}", err=True)
-        case CampaignProgress(exit_codes):
-            echo_progress(f"runs so far: {format_exit_counts(exit_codes)}", err=True)
+        case CampaignProgress():
+            echo_progress(_format_progress(event), err=True)
         case SearchFinished(result):
             _print_result(result)
             if not result.passed:
                 for file in result.failed_plan_files:
                     command = format_accept_command(str(file), options.overrides.results_dir)
                     echo(f"Accept: {command} [--signature TEXT]")
+
+
+def _format_progress(progress: CampaignProgress) -> str:
+    parts = []
+    if progress.exit_codes:
+        parts.append(f"runs so far: {format_exit_counts(progress.exit_codes)}")
+    if progress.episode_rate:
+        parts.append(progress.episode_rate.describe())
+    if progress.episode:
+        parts.append(f"now {sanitize_line(progress.episode)}")
+    return "; ".join(parts)
 
 
 def _print_result(result: CampaignResult) -> None:
@@ -111,6 +125,8 @@ def _print_result(result: CampaignResult) -> None:
         paragraphs.append(format_block(heading, [sanitize_line(entry.advice)]) + "\n")
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
     paragraphs += _format_untested(result)
+    if result.episode_rate:
+        paragraphs.append(result.episode_rate.describe())
     gaps = ["\n".join(gap.format_lines()) for gap in result.gaps]
     if result.exit_code == EXIT_FAILED:  # The output must not end with another verdict.
         summary.print_totals(result.runs, [*paragraphs, *gaps])

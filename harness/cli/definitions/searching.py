@@ -78,7 +78,8 @@ def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_di
     "--max-time",
     metavar="DURATION",
     help="Total time to search, such as 90s or 30m. Default: 10m for the name of a database or an "
-    "adapter, and otherwise 60s. Shrinking a failure of real programs can take as long again.",
+    "adapter, and otherwise 60s, after the standard test with which a live search begins. "
+    "Shrinking a failure of real programs can take as long again.",
 )
 @fail_fast_option
 @time_limit_option
@@ -121,6 +122,7 @@ def fuzz(
     from weaklink.harness.plan.overrides import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
 
+    has_default_time = max_time is None
     if max_time is None:  # Each guarantee needs about a minute.
         max_time = "10m" if any(map(may_declare_guarantees, names)) else "60s"
     options = CampaignOptions(
@@ -137,6 +139,7 @@ def fuzz(
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
         fail_fast,
+        has_default_time,
     )
     return run_fuzz(names, options)
 

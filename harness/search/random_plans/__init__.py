@@ -12,11 +12,11 @@ Each kind of run has a profile. Those of the simulator and of applications are i
 draw one of the `strategies`, then the cluster, then the `run_traits`, and take their faults from
 `nemesis/scenarios/`.
 
-A generated live plan also depends on an immutable `Experience`, such as the failover time that
-earlier runs measured, so such a run is reproduced from its saved plan. `LiveSchedule` lays out the
-simulator's strategies at that pace. `TwoGroupSchedule` chains pairs of faults in two shards or
-services, and `DamageSchedule` damages the least-tried kinds of file. The driver `vm` gets the same
-plans as `live`, with thread stalls in addition.
+The profile of `live` is in `live_plans`. After the standard test, its runs consist of episodes,
+which `live_episodes` draws for a `live_cluster`; `damaged_files` has those that corrupt files. Such
+a plan also depends on an immutable `Experience`, such as the failover time that earlier runs
+measured, so its run is reproduced from the saved plan. The driver `vm` gets the same plans, with
+thread stalls in addition.
 
 The search is not guided by coverage, and does not learn triggers from a system's file operations
 or logs. In small trials, neither found bugs sooner: three seeded bugs for the first, and three bugs
@@ -41,7 +41,10 @@ from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
-from weaklink.harness.search.random_plans.live_profile import generate_live_cluster_plan
+from weaklink.harness.search.random_plans.live_plans import (
+    generate_live_plan,
+    generate_standard_test,
+)
 from weaklink.harness.search.random_plans.profiles import (
     SIM_KEEP_BASE_PERIOD,
     generate_application_plan,
@@ -59,7 +62,7 @@ def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
     """Return the plans that expect every check to be valid.
 
     If any of them has faults, a bundled system's plans without faults are excluded, because their
-    expectations may hold only in a healthy cluster. A search draws faults on timers, so a plan's
+    expectations may hold only in a healthy cluster. A search draws its own faults, so a plan's
     episodes are removed.
     """
     expected_valid = [
@@ -77,7 +80,7 @@ def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
 def _remove_episodes(plan: Plan) -> Plan:
     if not plan.has_episodes:
         return plan
-    return replace(plan, nemesis=(), excluded_episodes={}, unavailable_episodes={})
+    return replace(plan, nemesis=(), unavailable_episodes={})
 
 
 def choose_base_index(plans: Sequence[Plan], seed: int) -> int:
@@ -116,16 +119,39 @@ def generate_plan(
 
     `traffic` has what applications were seen to do, by the name of the plan. `experience` is what
     earlier live runs showed about the system of the base plan for `seed`. `is_first_run` says
-    whether the search has not run that base plan yet.
+    whether the search has not generated a plan from that base plan yet.
     """
     rng = Random(seed)
     base = plans[choose_base_index(plans, seed)]
-    plan = replace(
+    plan = _start_variation(base, seed)
+    turn = _count_turns(plans, seed)
+    if is_paced_by_measurement(plan):
+        return generate_live_plan(
+            plan, base, plans, turn, experience, run_length, rng, is_first_run=is_first_run
+        )
+    current = ResolvedPlan(plan)
+    if current.driver is DriverKind.SIM:
+        return generate_simulated_plan(current, base, plans, turn, rng)
+    return generate_application_plan(current, base, plans, turn, traffic.get(base.name), rng)
+
+
+def generate_standard_plan(plans: Sequence[Plan], seed: int) -> Plan | None:
+    """Return the standard test of the base plan for `seed`, or None if a search gives it none."""
+    base = plans[choose_base_index(plans, seed)]
+    if not is_paced_by_measurement(base):
+        return None
+    return generate_standard_test(_start_variation(base, seed), base, _count_turns(plans, seed))
+
+
+def _start_variation(base: Plan, seed: int) -> Plan:
+    """Return a base plan under its generated name, without its faults and what depends on them."""
+    return replace(
         base,
         name=_generated_plan_name(base),
         title=f"Generated from {base.name}",
         description=base.description if may_declare_guarantees(str(base.path)) else "",
         nemesis=(),
+        excluded_episodes={},
         thresholds=NO_THRESHOLDS,
         limits=(),
         wait_until_ready=False,  # Faults during the start-up can reveal bugs too.
@@ -134,15 +160,11 @@ def generate_plan(
         test_count=1,
         path=None,
     )
-    turn = sum(divmod(seed, len(plans)))  # It increases by one in each round of the base plans.
-    if is_paced_by_measurement(plan):
-        return generate_live_cluster_plan(
-            plan, base, plans, turn, experience, run_length, rng, is_first_run=is_first_run
-        )
-    current = ResolvedPlan(plan)
-    if current.driver is DriverKind.SIM:
-        return generate_simulated_plan(current, base, plans, turn, rng)
-    return generate_application_plan(current, base, plans, turn, traffic.get(base.name), rng)
+
+
+def _count_turns(plans: Sequence[Plan], seed: int) -> int:
+    """Return a number that increases by one in each round of the base plans."""
+    return sum(divmod(seed, len(plans)))
 
 
 def is_paced_by_measurement(plan: Plan) -> bool:

@@ -26,13 +26,11 @@ class Experience(Struct, frozen=True, kw_only=True):
         overheads_s: The time that each of the latest passing runs spent outside its workload.
             Other runs wait for timeouts to expire, so they say little about the next one.
         file_kinds: The kinds of file that the nodes store, and the damage that they have had.
-        applied_faults: The declared names of the faults that have taken effect.
     """
 
     recovery_times: RecoveryTimes = RecoveryTimes()
     overheads_s: tuple[float, ...] = ()
     file_kinds: FileKinds = FileKinds()
-    applied_faults: frozenset[str] = frozenset()
 
     def with_run(self, result: RunResult) -> Experience:
         """Return this experience, extended by what one more live run showed."""
@@ -45,13 +43,13 @@ class Experience(Struct, frozen=True, kw_only=True):
         overheads_s = self.overheads_s
         used = result.time_use
         if used and result.exit_code == EXIT_OK:
-            overheads_s += (used.total_s - used.faults_s - used.fault_free_s,)
+            workload_s = result.episodes.duration / SECOND or used.faults_s + used.fault_free_s
+            overheads_s += (used.total_s - workload_s,)
         return replace(
             self,
             recovery_times=recovery_times,
             overheads_s=overheads_s[-MAX_SAMPLES:],
             file_kinds=self.file_kinds.merge(result.file_kinds),
-            applied_faults=self.applied_faults | {name for name, _ in result.fault_overlaps},
         )
 
     @property

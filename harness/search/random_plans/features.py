@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from msgspec.structs import replace
-
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.features import ALL_SPELLINGS, Feature
@@ -54,17 +52,6 @@ def add_spellings(current: ResolvedPlan, turn: int) -> ResolvedPlan:
     """Return the plan with the spellings whose turn it is."""
     names = select_half(list_searched_spellings(current), turn)
     return try_settings(current, {SPELLINGS: names}) if names else current
-
-
-def remove_excluded_tasks(plan: Plan) -> Plan:
-    """Return the plan without the faults that run one of its `fuzz.excluded_features`."""
-    faults = tuple(
-        fault
-        for fault in plan.nemesis
-        if fault.name != MAINTENANCE.name
-        or fault.options["task"] not in plan.fuzz.excluded_features
-    )
-    return replace(plan, nemesis=faults)
 
 
 def list_spellings(plan: Plan) -> list[str]:

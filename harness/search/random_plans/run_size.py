@@ -37,7 +37,7 @@ LONG_RUN_MAX_EVENTS = 60_000
 
 UNMEASURED_LIVE_FAILOVER = 2 * SECOND
 # Injecting a fault into processes takes time too, so the pace has a lower limit.
-LIVE_FAILOVER_RANGE = (SECOND, 10 * SECOND)
+LIVE_FAILOVER_RANGE = (100 * MS, 10 * SECOND)
 FAILOVERS_PER_LIVE_RUN = 30
 WORKLOAD_PER_OVERHEAD = 4  # Despite short first runs and quiet periods, 70% remains for faults.
 SHORTEST_LIVE_RUN = 15 * SECOND

@@ -7,7 +7,9 @@ of magnitude. Longer stalls are rarer, so that the nodes keep serving requests.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from random import Random
+from typing import Any
 
 from weaklink.harness.base.durations import MS, US, serialize_duration
 from weaklink.harness.base.rng import log_uniform
@@ -17,6 +19,7 @@ from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.nemesis.catalog import STALL
+from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.scenarios.tolerated_faults import find_tolerated_faults
 from weaklink.nemesis.targets import NodeSetTarget, dump_targets, name_nodes
 
@@ -53,22 +56,39 @@ def add_random_stalls(plan: Plan, base: Plan) -> Plan:
     # The generated settings may have made the system less tolerant.
     if not may_generate_stalls(current.with_changes(nemesis=base.nemesis)):
         return plan
-    return try_changes(current, nemesis=(*plan.nemesis, _sample_stalls(current, rng))).plan
+    # Like any fault, stalls excuse errors, so they spare half of the run.
+    add_stalls = _add_to_episodes if plan.has_episodes else _add_period
+    return try_changes(current, nemesis=add_stalls(plan, _sample_options(current, rng), rng)).plan
 
 
-def _sample_stalls(current: ResolvedPlan, rng: Random) -> ComponentSpec:
-    """Sample one period of stalls. Like any fault it excuses errors, so it spares half the run."""
+def _add_to_episodes(
+    plan: Plan, options: Mapping[str, Any], rng: Random
+) -> tuple[ComponentSpec, ...]:
+    faults = []
+    for name, entries in group_episodes(plan.nemesis):
+        faults += [plan.nemesis[index] for index in entries]
+        if rng.random() < 0.5:
+            faults.append(ComponentSpec(STALL.name, {"episode": name, **options, "at": "0s"}))
+    return tuple(faults)
+
+
+def _add_period(plan: Plan, options: Mapping[str, Any], rng: Random) -> tuple[ComponentSpec, ...]:
+    half_ms = plan.time_limit // MS // 2
+    schedule = {
+        "at": serialize_duration(rng.randint(0, half_ms) * MS),
+        "duration": serialize_duration(max(1, half_ms) * MS),
+    }
+    return (*plan.nemesis, ComponentSpec(STALL.name, {**options, **schedule}))
+
+
+def _sample_options(current: ResolvedPlan, rng: Random) -> dict[str, Any]:
     nodes = list(all_node_ids(current.system))
     if rng.random() < 0.25:
         nodes = [rng.choice(nodes)]
     max_length_us = round(log_uniform(rng, *MAX_LENGTH_US))
     one_in = round(max_length_us / 2 / log_uniform(rng, *MEAN_DELAY_US))
-    half_ms = current.plan.time_limit // MS // 2
-    options = {
+    return {
         **dump_targets([NodeSetTarget(name_nodes(nodes))]),
         "one_in": min(max(one_in, ONE_IN[0]), ONE_IN[1]),
         "max_length": serialize_duration(max_length_us * US),
-        "at": serialize_duration(rng.randint(0, half_ms) * MS),
-        "duration": serialize_duration(max(1, half_ms) * MS),
     }
-    return ComponentSpec(STALL.name, options)

@@ -8,8 +8,8 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.cluster_config import try_changes
-from weaklink.harness.search.random_plans.live_schedule import POWER_FAILURES
 from weaklink.nemesis.catalog import HostNeed, get_fault_type
+from weaklink.nemesis.scenarios.single_faults import POWER_FAILURES
 
 STRICT_PROBABILITY = 0.25  # A failure on a common file system is worth more, so most runs seek one.
 

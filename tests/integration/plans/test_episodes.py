@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.fakes.scripted_store import ScriptedStore, StoreRequest, run_script
 from weaklink.harness.analysis.ledger import get_ledger
@@ -341,3 +342,10 @@ def test_scheduled_fault_whose_trigger_never_occurs_ends_with_its_episode_as_unk
     (episode,) = find_episodes(history)
     assert episode.outcome.skipped_faults == ("pause",)
     assert result.exit_code == EXIT_UNKNOWN
+
+
+def test_no_episode_starts_after_the_deadline_of_a_search() -> None:
+    plan = make_plan(TIMED_CRASH, ISOLATE, PAUSE)
+    result, _ = run(replace(plan, episode_deadline=MS))
+    assert (result.episodes.finished, result.episodes.planned) == (1, 4)
+    assert result.exit_code == EXIT_OK

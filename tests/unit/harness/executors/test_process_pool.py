@@ -12,7 +12,7 @@ import pytest
 
 from weaklink.harness.base.errors import InfrastructureError, PlanError, SourceLocation, UserError
 from weaklink.harness.executors.execution import ExecutorConfig
-from weaklink.harness.executors.process_pool import imap_unordered, poll_unordered
+from weaklink.harness.executors.process_pool import imap_unordered, poll_unordered, send_progress
 from weaklink.harness.search.case_source import PollingIterator
 
 pytestmark = pytest.mark.timeout(120)
@@ -84,3 +84,18 @@ def test_polling_starts_a_task_that_appears_while_another_is_running() -> None:
         assert next(results) is None
         tasks.append("late")
         assert next(filter(None, results)) == (1, "late", "LATE")
+
+
+def count_to(number: int) -> str:
+    for step in range(number):
+        send_progress(step)
+    return "done"
+
+
+def test_progress_of_a_task_arrives_before_its_result() -> None:
+    events: list[object] = []
+    results = poll_unordered(
+        count_to, [2, 1], 1, lambda _: 600, lambda *event: events.append(event)
+    )
+    events.extend(filter(None, results))
+    assert events == [(2, 0), (2, 1), (0, 2, "done"), (1, 0), (1, 1, "done")]

@@ -24,7 +24,8 @@ from weaklink.harness.executors.execution import as_run_result
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.search.api import build_options
@@ -32,9 +33,17 @@ from weaklink.harness.search.events import RunFinished
 from weaklink.harness.search.fuzz import fuzz_search
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
-from weaklink.harness.search.random_plans.live_schedule import LiveSchedule
+from weaklink.harness.search.random_plans.live_cluster import draw_cluster
 from weaklink.harness.search.random_plans.run_size import LiveRunLength
+from weaklink.harness.search.random_plans.run_traits import draw_traits
 from weaklink.nemesis.catalog import STANDARD_FAULTS
+from weaklink.nemesis.episodes.visits import group_episodes
+from weaklink.nemesis.scenarios.follow_ups import list_follow_ups
+from weaklink.nemesis.scenarios.production import (
+    hand_over_between_majorities,
+    list_production_scenarios,
+)
+from weaklink.nemesis.scenarios.timeline import Timeline
 from weaklink.nemesis.scenarios.tolerated_faults import list_maintenance_tasks
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
@@ -71,6 +80,10 @@ def make_experience(*seconds: int) -> Experience:
     return Experience(recovery_times=RecoveryTimes(tuple(time * SECOND for time in seconds)))
 
 
+FAST = Experience(recovery_times=RecoveryTimes((SECOND // 5,)))
+LONG_RUN = LiveRunLength(180 * SECOND, 180 * SECOND)
+
+
 def test_outliers_do_not_change_the_failover_time() -> None:
     assert make_experience(0, 3, 3, 3, 500).failover_time == 3 * SECOND
 
@@ -104,14 +117,64 @@ def test_workload_gets_the_time_that_the_overhead_leaves(overhead_s: int, length
     assert bounds.longest == length_s * SECOND
 
 
+def list_scenarios(plan: Plan) -> list[str]:
+    return [name.rstrip("0123456789").rstrip("-") for name, _ in group_episodes(plan.nemesis)]
+
+
 @pytest.mark.slow
-def test_first_run_of_transactions_has_the_full_rate_and_few_faults() -> None:
+def test_first_run_of_transactions_has_the_full_rate_and_long_stretches_without_faults() -> None:
     base = load_plan({"system": "etcd", "workload": "append", "driver": "live"})
     for seed in range(4):
         plan = generate_plan([base], seed, is_first_run=True)
         assert set(plan.system.options) <= {"spellings"}
-        assert (plan.workload, plan.rate) == (base.workload, base.rate)
-        assert 2 <= sum(fault.name != "maintenance" for fault in plan.nemesis) <= 4
+        assert (plan.workload, plan.rate) == (base.workload, ResolvedPlan(base).workload.rate)
+        assert list_scenarios(plan).count("busy") >= 2
+
+
+@pytest.mark.slow
+def test_run_is_a_valid_list_of_episodes_whose_deadline_is_not_saved(tmp_path: Path) -> None:
+    for plan in generate("redis", 6, FAST, nodes=1):
+        assert all("episode" in fault.options for fault in plan.nemesis)
+        assert len(list_scenarios(plan)) > 20
+        assert plan.episode_deadline == plan.time_limit
+        (tmp_path / "plan.yaml").write_text(dump_plan(plan))
+        saved = load_plan(tmp_path / "plan.yaml")
+        assert (saved.nemesis, saved.episode_deadline) == (plan.nemesis, None)
+
+
+@pytest.mark.slow
+def test_search_draws_every_scenario() -> None:
+    plans = generate("etcd", 40, FAST, fuzz={"excluded_faults": {"corrupt-file": "Slow."}})
+    traits = draw_cluster(ResolvedPlan(plans[0]), plans[0], FAST, 0, Random(0)).traits
+    scenarios = [*list_follow_ups(traits), *list_production_scenarios(traits, 3)]
+    expected = {scenario.__name__.replace("_", "-") for scenario in scenarios}
+    expected |= {"busy", "churn", "combination", "isolation", "lasting-fault"}
+    expected |= {"lead-after-bulk-load", *(f"brief-{kind}" for kind in traits.kinds)}
+    assert {name for plan in plans for name in list_scenarios(plan)} == expected
+
+
+@pytest.mark.slow
+def test_crash_points_are_armed_in_every_episode_of_their_run() -> None:
+    armed_runs = 0
+    for plan in generate({"name": "redis", "fsync": "always"}, 7, FAST, nodes=1):
+        armed = [
+            fault.options["episode"]
+            for fault in plan.nemesis
+            if fault.options.get("targets") == "trigger-node" and "until" not in fault.options
+        ]
+        assert armed in ([], [name for name, _ in group_episodes(plan.nemesis)])
+        armed_runs += bool(armed)
+    assert armed_runs == 2
+
+
+@pytest.mark.slow
+def test_base_plan_keeps_its_timers_in_some_runs() -> None:
+    fault = {"fault": "kill", "targets": "n2", "at": "3s", "duration": "1s"}
+    plans = generate("raft", 4, nemesis=[fault])
+    assert plans[0].nemesis[0].options["at"] == "3s"
+    assert len(plans[0].nemesis) > 1
+    assert not plans[0].has_episodes
+    assert any(plan.has_episodes for plan in plans)
 
 
 @pytest.mark.slow
@@ -126,11 +189,7 @@ def test_faults_last_longer_if_the_failover_does() -> None:
 
 @pytest.mark.slow
 def test_one_search_has_every_declared_fault_and_task() -> None:
-    base = load_plan({"system": "etcd", "workload": "register", "driver": "live"})
-    plans: list[Plan] = []
-    for seed in range(25):  # As in a search, each plan knows which faults the earlier ones had.
-        applied = frozenset(fault.name for plan in plans for fault in plan.nemesis)
-        plans.append(generate_plan([base], seed, experience=Experience(applied_faults=applied)))
+    plans = generate("etcd", 25)
     faults = [fault for plan in plans for fault in plan.nemesis]
     tolerated = set().union(
         *(ResolvedPlan(plan).system.capabilities.tolerated_faults for plan in plans)
@@ -145,18 +204,18 @@ def test_one_search_has_every_declared_fault_and_task() -> None:
 
 @pytest.mark.parametrize("size", [3, 5])
 def test_handover_crashes_the_nodes_on_which_the_next_majority_depends(size: int) -> None:
-    keys = {"workload": "register", "driver": "live", "time_limit": "10m", "nodes": size}
-    base = ResolvedPlan(load_plan({"system": "etcd", **keys}))
-    faults = LiveSchedule(base, (), NO_EXPERIENCE, 0, Random(0)).sample_run(lambda *_: None)
-    steps = [fault.options for fault in faults if "together" in fault.options.get("targets", "")]
-    lagging, absent, crashed, sources = (step["targets"]["together"] for step in steps[:4])
+    base = load_plan({"system": "raft", "workload": "register", "driver": "live", "nodes": size})
+    traits = draw_traits(ResolvedPlan(base), (), Random(0))
+    timeline = Timeline(traits)
+    hand_over_between_majorities(timeline, Random(0), traits.system.nodes)
+    targets = [step.injection.options["targets"][0] for step in timeline.steps]
+    lagging, absent, crashed, sources = targets
     assert crashed == lagging
-    assert sorted([*lagging, *absent, *sources]) == list(base.system.nodes)
+    assert sorted([*lagging, *absent, *sources]) == list(traits.system.nodes)
     assert len(absent) < size / 2 < len(absent) + len(lagging)
 
-    lag_time, leave_time, crash_time, loss_time = (parse_duration(step["at"]) for step in steps[:4])
-    return_time = lag_time + parse_duration(steps[0]["duration"])
-    assert leave_time < return_time < crash_time == loss_time
+    lag, leave, crash, loss = timeline.steps
+    assert leave.start < lag.end < crash.start == loss.start
 
 
 @pytest.mark.slow
@@ -194,8 +253,9 @@ def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
         assert restarted == set(victims)
         for damage in damages:
             assert damage["files"] not in numbered or victims.count(damage["targets"]) == 1
-        times = sorted(parse_duration(fault.options["at"]) for fault in plan.nemesis)
-        assert times[-2] + 35 * SECOND < times[-1] < plan.time_limit
+        assert list_scenarios(plan) == ["damage-files"]
+        assert plan.nemesis[-2].name == "corrupt-file"
+        assert parse_duration(plan.nemesis[-1].options["trigger_delay"]) >= 35 * SECOND
     assert [seed < 12 for seed in damage_seeds] == [True] * 6 + [False]
 
 
@@ -222,35 +282,41 @@ def test_undeclared_corruption_is_kept_but_never_added() -> None:
     assert all(options in ([], [{"files": "*.wal"}]) for options in others)
 
 
+def list_two_group_episodes(plan: Plan) -> list[list[ComponentSpec]]:
+    return [
+        [plan.nemesis[index] for index in entries]
+        for name, entries in group_episodes(plan.nemesis)
+        if name.startswith("two-groups")
+    ]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "leader"), [(1, "1"), (3, ".leader")])
 def test_first_sharded_run_disturbs_one_shard_while_another_stalls(nodes: int, leader: str) -> None:
     system = {"name": "mongodb", "shards": 2, "timeout": "3s"}
     base = load_plan({"system": system, "workload": "append", "driver": "live", "nodes": nodes})
-    plan = generate_plan([base], 0, is_first_run=True)
-    stalls = [fault.options for fault in plan.nemesis[::2]]
-    losses = [fault.options for fault in plan.nemesis[1::2]]
+    plan = generate_plan([base], 0, run_length=LONG_RUN, is_first_run=True)
     assert plan.concurrency > base.concurrency
-    assert all(stall["follows"].endswith(".end") for stall in stalls[1:])
 
     pairs = []
-    for stall, loss in zip(stalls, losses, strict=True):
-        assert loss["follows"] == stall["label"]
-        lag = parse_duration(loss["trigger_delay"])
-        assert parse_duration(stall["duration"]) > max(lag, 3 * SECOND)
-        pairs.append({stall["targets"], loss["targets"]})
+    for stall, loss, *_ in list_two_group_episodes(plan):
+        assert loss.options["follows"] == stall.options["label"]
+        lag = parse_duration(loss.options["trigger_delay"])
+        assert parse_duration(stall.options["duration"]) > max(lag, 3 * SECOND)
+        pairs.append({stall.options["targets"], loss.options["targets"]})
     assert all(len(pair) == 2 for pair in pairs)
-    assert pairs.count({f"shard-a{leader}", f"shard-b{leader}"}) >= 8
+    assert pairs.count({f"shard-a{leader}", f"shard-b{leader}"}) >= 5
 
 
 @pytest.mark.slow
-def test_excluded_fault_does_not_break_the_chain_of_a_sharded_run() -> None:
+def test_sharded_run_replaces_an_excluded_fault() -> None:
     system = {"name": "mongodb", "shards": 2}
     fuzz = {"excluded_faults": {"kill": "It keeps its data in memory."}}
     base = load_plan({"system": system, "workload": "append", "driver": "live", "fuzz": fuzz})
-    plan = generate_plan([base], 0, is_first_run=True)
-    assert {fault.name for fault in plan.nemesis} == {"partition", "pause"}
-    assert len(plan.nemesis) > 20
+    plan = generate_plan([base], 0, run_length=LONG_RUN, is_first_run=True)
+    names = [fault.name for faults in list_two_group_episodes(plan) for fault in faults[:2]]
+    assert set(names) == {"partition", "pause"}
+    assert len(names) > 20
 
 
 @pytest.mark.slow

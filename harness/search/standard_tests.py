@@ -1,0 +1,68 @@
+"""The standard tests with which a live `fuzz` begins, and the gaps that they may leave."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from weaklink.checker.proof.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.search.random_plans import generate_standard_plan
+
+_TIME_REMEDY = "Increase --max-time, or omit it: the default time begins after the standard test."
+
+
+class StandardTests:
+    """The standard tests of a search.
+
+    Each live base plan gets one. The guarantees of a database share one for each workload, because
+    a workload decides what the test can see.
+
+    Args:
+        base_plans: The base plans of the search.
+        seeds: A seed for each base plan that must run, by its index.
+
+    Attributes:
+        plans: The plans of the tests, by their seeds.
+    """
+
+    def __init__(self, base_plans: Sequence[Plan], seeds: Mapping[int, int]) -> None:
+        self.plans: dict[int, Plan] = {}
+        self._results: dict[int, RunResult] = {}
+        covered = set()
+        for index, seed in seeds.items():
+            base = base_plans[index]
+            subject = (base.path, base.workload.name)
+            if subject in covered and may_declare_guarantees(str(base.path)):
+                continue
+            if plan := generate_standard_plan(base_plans, seed):
+                self.plans[seed] = plan
+                covered.add(subject)
+
+    def add(self, result: RunResult) -> None:
+        """Note the result of one of the tests."""
+        self._results[result.seed] = result
+
+    def find_gaps(self) -> Iterator[Gap]:
+        """Yield a gap for each test that neither passed as a whole, nor failed."""
+        for seed, plan in self.plans.items():
+            if problem := _describe_problem(self._results.get(seed)):
+                text, remedy = problem
+                message = f"the standard test of {plan.name} {text}"
+                gap = Gap(GapCode.STANDARD_TEST_INCOMPLETE, message, remedy)
+                yield from mark_accepted([gap], plan.accept_gaps)
+
+
+def _describe_problem(result: RunResult | None) -> tuple[str, str] | None:
+    """Return what a test lacks and the remedy, or None. `result` is None if it did not run."""
+    if result is None:
+        return "did not run", _TIME_REMEDY
+    if result.exit_code == EXIT_UNKNOWN:
+        remedy = result.remedy or "Resolve the unknown verdict of this run:"
+        return f"was unknown: {result.summary}", f"{remedy}\n{result.reproduce}"
+    episodes = result.episodes
+    if result.exit_code == EXIT_OK and not episodes.is_complete:
+        return f"had time for only {episodes.finished} of {episodes.planned} episodes", _TIME_REMEDY
+    return None

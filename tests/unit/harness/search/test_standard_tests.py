@@ -1,0 +1,130 @@
+"""A live search begins with the standard test, and does not pass without all of it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import weaklink
+from weaklink.checker.proof.gaps import GapCode
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.plan.overrides import PlanOverrides
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.search.base_plans import load_base_plans
+from weaklink.harness.search.random_plans import choose_base_index, select_base_plans
+from weaklink.harness.search.standard_tests import StandardTests
+from weaklink.nemesis.recorded.episodes import EpisodeTotals
+
+BASE = {"system": "raft", "workload": "register", "driver": "live"}
+STANDARD_TIME = 90 * SECOND
+
+
+def make_tests(**keys: Any) -> StandardTests:
+    return StandardTests(select_base_plans([load_plan(BASE | keys)]), {0: 0})
+
+
+def make_result(plan: Plan, exit_code: int, finished: int, duration_s: float = 1) -> RunResult:
+    return RunResult(
+        plan.name,
+        "",
+        plan.seed,
+        DriverKind.LIVE,
+        "2027-01-01T00:00:00+00:00",
+        None,
+        {},
+        exit_code,
+        duration_s,
+        1,
+        "",
+        episodes=EpisodeTotals(finished, planned=20),
+    )
+
+
+def test_standard_test_has_the_thresholds_and_exclusions_of_its_base_plan() -> None:
+    excluded = {"power-failure": "It never syncs."}
+    (plan,) = make_tests(nemesis="standard", excluded_episodes=excluded).plans.values()
+    assert plan.has_standard_test
+    assert plan.excluded_episodes.items() >= excluded.items()
+    assert plan.thresholds.all_faults_applied
+
+
+@pytest.mark.parametrize(("keys", "clients"), [({}, 60), ({"concurrency": 4}, 4)])
+def test_standard_test_has_many_clients_by_default(keys: dict[str, int], clients: int) -> None:
+    assert make_tests(**keys).plans[0].concurrency == clients
+
+
+@pytest.mark.parametrize("keys", [{"driver": "sim"}, {"ops": [{"at": "1s"}]}])
+def test_simulations_and_listed_operations_have_no_standard_test(keys: dict[str, Any]) -> None:
+    assert not make_tests(**keys).plans
+
+
+@pytest.mark.slow
+def test_guarantees_share_one_standard_test_for_each_workload() -> None:
+    bases = load_base_plans(["redis"], PlanOverrides()).plans
+    seeds = {choose_base_index(bases, seed): seed for seed in range(len(bases))}
+    workloads = [plan.workload.name for plan in StandardTests(bases, seeds).plans.values()]
+    assert sorted(workloads) == sorted({base.workload.name for base in bases})
+    assert len(workloads) < len(bases)
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "finished", "is_gap"),
+    [(EXIT_OK, 20, False), (EXIT_OK, 19, True), (EXIT_UNKNOWN, 20, True), (EXIT_FAILED, 3, False)],
+)
+def test_standard_test_must_pass_as_a_whole_or_fail(
+    exit_code: int, finished: int, is_gap: bool
+) -> None:
+    tests = make_tests()
+    assert [gap.code for gap in tests.find_gaps()] == [GapCode.STANDARD_TEST_INCOMPLETE]
+    tests.add(make_result(tests.plans[0], exit_code, finished))
+    assert bool(list(tests.find_gaps())) == is_gap
+
+
+@pytest.fixture
+def search(
+    in_process_runs: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[str | None], tuple[list[Plan], Any]]:
+    """Return a function that runs a search, in which only the runs take time, and all pass."""
+    plans: list[Plan] = []
+    now_s = [0.0]
+
+    def run(plan: Plan, options: RunOptions) -> RunResult:
+        plans.append(plan)
+        needed = STANDARD_TIME if plan.has_standard_test else plan.time_limit
+        duration = min(needed, plan.episode_deadline or needed)
+        now_s[0] += duration / SECOND
+        return make_result(plan, EXIT_OK, 20 * duration // needed, duration / SECOND)
+
+    monkeypatch.setattr("weaklink.harness.search.campaign.run_catching_errors", run)
+    monkeypatch.setattr(time, "monotonic", lambda: now_s[0])
+    monkeypatch.chdir(tmp_path)
+    Path("base.yaml").write_text("{system: raft, workload: register, driver: live}")
+    return lambda max_time: (plans, weaklink.fuzz("base.yaml", max_time=max_time, seed=0))
+
+
+@pytest.mark.slow
+def test_default_time_begins_after_the_standard_test(search: Any) -> None:
+    (standard, *drawn), result = search(None)
+    assert standard.has_standard_test
+    assert sum(plan.time_limit for plan in drawn) >= 60 * SECOND
+    assert result.passed
+    assert result.episode_rate.count == 20 * len(result.runs)
+
+
+@pytest.mark.slow
+def test_search_that_is_too_short_for_the_standard_test_ends_in_time_as_unknown(
+    search: Any,
+) -> None:
+    (standard,), result = search("30s")
+    assert standard.episode_deadline == 30 * SECOND
+    assert result.exit_code == EXIT_UNKNOWN
+    assert [gap.code for gap in result.gaps] == [GapCode.STANDARD_TEST_INCOMPLETE]
