@@ -188,7 +188,7 @@ def test_seeded_bug_is_reported_with_expected_anomaly(bug: str) -> None:
             assert result.verdict == Verdict.INVALID and rule in result.data["violations"]
             assert (result.message or "").partition(": ")[0] in result.data["names"]
             for anomaly in result.anomalies:
-                assert anomaly.description.startswith(f"{anomaly.proof.label}: ")
+                assert anomaly.message.startswith(f"{anomaly.proof.label}: ")
         if not remaining:
             return
     raise AssertionError(f"anomalies not reported in 25 runs: {remaining}")
