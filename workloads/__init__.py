@@ -43,6 +43,7 @@ IMPORT_PATHS = {
     "total-queue": "weaklink.workloads.jepsen_queues:build_total_queue_workload",
     "unordered-queue": "weaklink.workloads.jepsen_queues:build_unordered_queue_workload",
     "kafka": "weaklink.workloads.kafka:build_kafka_workload",
+    "same-state": "weaklink.workloads.same_state.workload:build_same_state_workload",
     "load": "weaklink.workloads.throughput:build_load_workload",
     "tree": "weaklink.workloads.znode_tree:build_tree_workload",
     "lease-lock": "weaklink.workloads.lease_lock:build_lease_lock_workload",

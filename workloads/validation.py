@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.same_state import CaseRequest
 from weaklink.harness.interfaces.system import System, all_node_ids, check_node, is_import_path
-from weaklink.harness.interfaces.workload import Workload
+from weaklink.harness.interfaces.workload import Workload, omit_znode_delete
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, ScheduledOp
 from weaklink.nemesis.validation.conflicts import check_online_checking
 
@@ -31,8 +32,39 @@ def check_workload(
         yield from _check_route(plan, workload, system)
     if plan.stop_on:
         yield from _check_stop_on(plan, workload)
+    if workload.rounds:
+        yield from _check_rounds(plan, workload, system)
     yield from _check_ops(plan, workload, system)
     yield from _check_limits(plan, workload)
+
+
+def _check_rounds(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
+    """Yield an error if the run has no quiet moments, or no dumps to compare in them."""
+    if plan.nemesis and not plan.has_episodes:
+        message = (
+            f"the workload {workload.name} compares dumps between faults, so it needs episodes: "
+            "write `nemesis: standard`, or give each fault an `episode`"
+        )
+        yield OptionError(("nemesis",), message, OptionCode.CONFLICT)
+    if plan.ops is not None:
+        message = f"the workload {workload.name} takes its operations from `workload.requests`"
+        yield OptionError(("ops",), message, OptionCode.CONFLICT)
+    if system is None:
+        return
+    if not system.reports_state:
+        message = f"the workload {workload.name} needs a system with a `dump`"
+        yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
+    elif isinstance(system, ExternalSystem) and plan.driver.is_simulated:
+        message = f"the workload {workload.name} needs `driver: live` or `vm` to read a `dump`"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    else:
+        yield from workload.rounds.find_errors()
+        for index, request in enumerate(workload.rounds.requests):
+            path = ("workload", "requests", index)
+            yield from _check_arguments(path, request)
+            if request.f in system.supports - omit_znode_delete(system.supports):
+                if not isinstance(request.value, list):
+                    yield OptionError((*path, "value"), "expected [path, version] of a znode")
 
 
 def _check_limits(plan: Plan, workload: Workload) -> Iterator[OptionError]:
@@ -193,8 +225,8 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
             yield from check_node(("ops", index, "node"), op.node, nodes)
 
 
-def _check_arguments(path: OptionPath, op: ScheduledOp) -> Iterator[OptionError]:
-    """Yield an error if the key or value of an operation in a plan's `ops` is malformed.
+def _check_arguments(path: OptionPath, op: ScheduledOp | CaseRequest) -> Iterator[OptionError]:
+    """Yield an error if the key or value of an operation that a plan lists is malformed.
 
     Otherwise, a node that crashed on the malformed request would be reported as a bug.
     """

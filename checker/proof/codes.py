@@ -319,6 +319,26 @@ class FindingCode(BaseFindingCode):
         ),
         label="diverged",
     )
+    STATE_DIFFERS = Rule(
+        "state-differs",
+        identifying_fields=("part", "request"),
+        meaning=(
+            "After some requests had finished, replicas held different data, or an episode changed "
+            "it. `part` is the kind of data, and `request` is the last of the `requests` that "
+            "remained after shrinking."
+        ),
+        label="state differs",
+        statement="Once all requests have finished, each replica has the same data, and keeps it.",
+    )
+    STATE_NOT_COMPARED = Rule(
+        "state-not-compared",
+        meaning="The workload `same-state` could not compare the data of its requests.",
+        remedy=(
+            "Give the plan episodes, as with `nemesis: standard`, and make sure that each node's "
+            "`dump` shows the names that contain `{case}`. If the system did not serve, look for "
+            "the cause in the nodes' logs."
+        ),
+    )
     REPLICA_BEHIND = Rule(
         "replica-behind",
         meaning=(

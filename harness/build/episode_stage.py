@@ -10,6 +10,7 @@ from msgspec import Struct, json
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.build.plan_builder import BuiltPlan
+from weaklink.harness.build.state_rounds import make_trial_settings
 from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
 from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
@@ -134,7 +135,10 @@ class EpisodeStage:
             yield _record(
                 EPISODE_START_F, EpisodeStart(visit.name, visit.target_text, number, len(visits))
             )
-            outcome = yield from self._run_visit(visit)
+            if self._built.workload.rounds:
+                outcome = yield from self._run_round(visit)
+            else:
+                outcome = yield from self._run_visit(visit)
             yield _record(EPISODE_END_F, outcome)
             is_settled = outcome.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
             if outcome.recovery_time is None or not is_settled:
@@ -147,6 +151,18 @@ class EpisodeStage:
         roles = {name.word for name in list_names([visit.target], NameKind.ROLE)}
         demands_all = self._built.plan.thresholds.all_faults_applied
         return bool(demands_all and roles - self._observer.reported_roles)
+
+    def _run_round(self, visit: EpisodeVisit) -> Script[EpisodeEnd]:
+        """Let `same-state` surround a visit, which it repeats while it shrinks a difference."""
+        outcomes: list[EpisodeEnd] = []
+
+        def perform() -> Script[bool]:
+            outcomes.append((yield from self._run_visit(visit)))
+            return outcomes[-1].recovery_time is not None and not self._is_over()
+
+        settings = make_trial_settings(self._built, self._runner, self._recovery.watcher)
+        yield from self._built.workload.rounds.run_round(settings, perform)
+        return outcomes[0] if outcomes[-1].recovery_time is not None else outcomes[-1]
 
     def _run_visit(self, visit: EpisodeVisit) -> Script[EpisodeEnd]:
         result = VisitResult()
@@ -200,6 +216,8 @@ class EpisodeStage:
         return None if report.failure else max(0, last_failure - healed_at)
 
     def _compare_replicas(self) -> Script[ReplicaOutcome]:
+        if self._built.workload.rounds:  # It compares them itself, and continues if they differ.
+            return ReplicaOutcome.NOT_COMPARED
         system = self._built.system
         driver = select_driver(self._built.plan.driver, system)
         can_compare = driver is DriverKind.SIM or not self._built.plan.driver.is_simulated

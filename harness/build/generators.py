@@ -14,6 +14,7 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.build.driver_options import get_max_events
 from weaklink.harness.build.episode_stage import MAX_PENDING_READS, EpisodeStage, RecoveryChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
+from weaklink.harness.build.state_rounds import repeat_rounds
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
@@ -120,6 +121,8 @@ class GeneratorBuilder:
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
         if self._plan.has_episodes:
             main = self._build_episodes(ops, check)
+        elif self._built.workload.rounds:
+            main = self._runner.run(repeat_rounds(self._built, self._runner, self._watcher))
         else:
             main = self._route_requests(self._build_main_phase(ops))
         run = gen.concat(main, gen.synchronize(ending))

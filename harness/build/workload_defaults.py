@@ -26,6 +26,8 @@ def apply_defaults(
     plan: Plan, system: System, workload: Workload, nodes: Sequence[NodeId]
 ) -> Workload:
     """Return the plan's `workload`, or another if a default applies that the plan does not set."""
+    if workload.rounds:
+        workload.rounds.bind(system)
     return _rebuild(plan, workload, nodes, _choose_defaults(plan, system))
 
 

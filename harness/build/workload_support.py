@@ -99,7 +99,9 @@ def _make_unsupported_error(plan: Plan, workload: Workload, system: System) -> O
             message += f" (is {similar!r} meant to be {f!r}?)"
 
     runnable = [other for other in list_runnable_workloads(system) if other != name]
-    if namesake := _find_namesake(name, runnable):
+    if workload.rounds and not plan.workload.options.get("requests"):
+        message += ". List requests that it supports in the workload's option `requests`"
+    elif namesake := _find_namesake(name, runnable):
         message += f". Did you mean {namesake!r}? It can run {', '.join(runnable)}"
     elif runnable:
         message += f". It can run {', '.join(runnable)}"

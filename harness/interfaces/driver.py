@@ -98,6 +98,14 @@ class CheckReplicasCommand(Struct, frozen=True, gc=False):
     """
 
 
+class ReadStatesCommand(Struct, frozen=True, gc=False):
+    """Tells the driver to ask each running node once for its state.
+
+    It answers with the "state" observation STATES_READ, whose field `observed` maps each node that
+    reported a state to its `NodeState`.
+    """
+
+
 class CheckHealthCommand(Struct, frozen=True, gc=False):
     """Tells the live driver to run the health check of each running program once.
 
@@ -107,6 +115,7 @@ class CheckHealthCommand(Struct, frozen=True, gc=False):
 
 
 REPLICAS_COMPARED = "replicas-compared"
+STATES_READ = "states-read"
 HEALTH_CHECKED = "health-checked"
 REPLICAS_SETTLED = "replicas-settled"
 REPLICAS_BEHIND = "replicas-behind"
@@ -123,6 +132,7 @@ DriverCommand = (
     | DumpStacksCommand
     | CompareReplicasCommand
     | CheckReplicasCommand
+    | ReadStatesCommand
     | CheckHealthCommand
     | StopCommand
 )

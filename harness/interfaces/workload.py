@@ -98,6 +98,7 @@ class Workload(Struct, frozen=True):
             earlier writes through each node before later faults can repair them.
         value_size: The bytes that clients add to each value of a `write` or `cas`; see
             `harness.clients.padding`.
+        rounds: For `same-state`, what sends requests and compares dumps around each episode.
     """
 
     name: str
@@ -125,6 +126,7 @@ class Workload(Struct, frozen=True):
     value_size: int = 0
     checkpoint_reads: Callable[[], Any] | None = None  # harness.generator.GeneratorLike
     valueless_variant: Workload | None = None
+    rounds: Any = None  # workloads.same_state.rounds.StateRounds or None
 
     def for_system(
         self, supports: frozenset[str], with_value: frozenset[str] = frozenset()

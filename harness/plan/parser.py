@@ -192,7 +192,7 @@ class PlanDraft:
         self._issues: list[ValidationIssue] = []
         self._path = None if isinstance(source, Mapping) else source
         self.tree = _read_tree(source, self._environ, self._issues, text)
-        self._include_system_file()
+        self._include_files()
         self._file_variables = collect_file_variables(self.tree, self._environ)
 
         changes = list(map(_as_override, overrides))
@@ -211,7 +211,7 @@ class PlanDraft:
         """Apply changes such as those of `--set`, in order."""
         for change in overrides:
             apply_override(self.tree, _as_override(change), self._environ, self._issues)
-            self._include_system_file()
+            self._include_files()
 
     def _apply_cell(self, changes: Sequence[FieldOverride]) -> None:
         """Replace the matrix with the cell that the changes select, and apply the other changes.
@@ -239,7 +239,7 @@ class PlanDraft:
         for field, edit in sorted(edits, key=lambda entry: entry[0].count(".")):
             if isinstance(edit, PlanNode):
                 set_field(self.tree, field, edit, self._issues)
-                self._include_system_file()
+                self._include_files()
             else:
                 self.apply_overrides([edit])
 
@@ -283,26 +283,28 @@ class PlanDraft:
             plan = replace(plan, cell=self._cell, matrix_display=self._matrix_display)
         return ParsedPlan(plan, tree, self._issues + _locate_errors(tree, errors, self._issues))
 
-    def _include_system_file(self) -> None:
-        """Replace a `system` that names a YAML file with its content, or with null if invalid."""
-        system = self.tree.child("system")
-        if not (
-            system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml"))
-        ):
+    def _include_files(self) -> None:
+        self._include_file("system")
+        self._include_file("workload")
+
+    def _include_file(self, key: str) -> None:
+        """Replace a `key` that names a YAML file with its content, or with null if invalid."""
+        node = self.tree.child(key)
+        if not (node and isinstance(node.value, str) and node.value.endswith((".yaml", ".yml"))):
             return
-        file = (self._path or Path()).parent / system.value
+        file = (self._path or Path()).parent / node.value
         try:
-            self.tree.value["system"] = parse_yaml_file(file, self._environ, self._issues)
+            self.tree.value[key] = parse_yaml_file(file, self._environ, self._issues)
         except PlanError as error:
             for issue in error.issues:
                 if issue.location.line:
-                    self._issues.append(issue._replace(path="system"))
+                    self._issues.append(issue._replace(path=key))
                 else:
                     message = f"{file}: {issue.message}"
                     code = OptionCode(issue.code)
-                    self._issues.append(self.tree.locate_issue(("system",), message, code))
-            self.tree.value["system"] = PlanNode(None, system.location)
-        self.tree.value["system"].record_paths(("system",))
+                    self._issues.append(self.tree.locate_issue((key,), message, code))
+            self.tree.value[key] = PlanNode(None, node.location)
+        self.tree.value[key].record_paths((key,))
 
 
 def _default_to_live_for_version(tree: PlanNode) -> None:

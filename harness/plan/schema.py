@@ -413,7 +413,8 @@ class PlanDocument(Options, kw_only=False):
     Attributes:
         name: The name of the plan's directory in results/. By default, the name of the file.
         system: The system under test: a name, a mapping with options, or a YAML file.
-        workload: What the clients do, and how their history is checked.
+        workload: What the clients do, and how their history is checked: a name, a mapping with
+            options, or a YAML file.
         title: One line for reports.
         description: What the plan demonstrates.
         seed: The seed of the first run.

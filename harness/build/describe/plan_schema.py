@@ -30,8 +30,8 @@ from weaklink.nemesis.runtime.triggers import ScheduleOptions
 
 _MAX_INLINE_LENGTH = 320
 _PLUGIN = {"description": "User code, as module:factory.", "type": "string", "pattern": ":"}
-_SYSTEM_FILE = {
-    "description": "A YAML file that describes the system.",
+_YAML_FILE = {
+    "description": "A YAML file with the value of this key.",
     "type": "string",
     "pattern": r"\.ya?ml$",
 }
@@ -64,8 +64,8 @@ def plan_json_schema() -> JsonSchema:
     checker_name = _name_schema(checker.REGISTRY)
     # `Plan` holds these as plain data, so their types are not in its annotations.
     typed: dict[str, JsonSchema] = {
-        "system": {"if": _SYSTEM_FILE, "else": _system_schema(builder)},
-        "workload": _workload_schema(builder),
+        "system": {"if": _YAML_FILE, "else": _system_schema(builder)},
+        "workload": {"if": _YAML_FILE, "else": _workload_schema(builder)},
         "nemesis": _one_or_many(fault),
         "checkers": _one_or_many(checker_name),
         "driver_options": builder.build(

@@ -37,6 +37,7 @@ from weaklink.harness.interfaces.driver import (
     REPLICAS_COMPARED,
     REPLICAS_DIFFER,
     REPLICAS_SETTLED,
+    STATES_READ,
     AwaitReplicasCommand,
     CheckHealthCommand,
     CheckReplicasCommand,
@@ -50,6 +51,7 @@ from weaklink.harness.interfaces.driver import (
     InjectCommand,
     InterpreterPort,
     InvokeCommand,
+    ReadStatesCommand,
     WakeCommand,
 )
 from weaklink.harness.interfaces.driver_kind import DriverKind
@@ -288,6 +290,8 @@ class LiveRun:
             self._spawn_injection(self._compare_replicas())
         elif isinstance(command, CheckReplicasCommand):
             self._spawn_injection(self._check_replicas())
+        elif isinstance(command, ReadStatesCommand):
+            self._spawn_injection(self._read_states())
         elif isinstance(command, CheckHealthCommand):
             self._spawn_injection(self._check_health())
         else:
@@ -324,6 +328,10 @@ class LiveRun:
             is_behind = any(state.is_changing for state in states.values())
             answer = REPLICAS_BEHIND if is_behind else REPLICAS_DIFFER
         self._on_observation(observation("state", answer))
+
+    async def _read_states(self) -> None:
+        states = await self._cluster.read_states()
+        self._on_observation(observation("state", STATES_READ, observed=states))
 
     async def _check_health(self) -> None:
         problems = await self._cluster.check_health()

@@ -35,6 +35,7 @@ from weaklink.harness.interfaces.driver import (
     REPLICAS_COMPARED,
     REPLICAS_DIFFER,
     REPLICAS_SETTLED,
+    STATES_READ,
     CheckReplicasCommand,
     CompareReplicasCommand,
     DriverCommand,
@@ -45,6 +46,7 @@ from weaklink.harness.interfaces.driver import (
     InjectCommand,
     InterpreterPort,
     InvokeCommand,
+    ReadStatesCommand,
     StopCommand,
     WakeCommand,
 )
@@ -379,6 +381,8 @@ class SimRun:
                 self._nemesis.submit(command.op)
             elif kind is CheckReplicasCommand:
                 sim.schedule(sim.now, self._check_replicas, self.time())
+            elif kind is ReadStatesCommand:
+                sim.schedule(sim.now, self._read_states)
             elif kind is CompareReplicasCommand and self._final_dumps:
                 sim.schedule(sim.now, self._answer, REPLICAS_COMPARED)
             elif kind is CompareReplicasCommand:
@@ -436,6 +440,10 @@ class SimRun:
                 return self._answer(REPLICAS_DIFFER)
             delay += waited // 4  # Taking the states is expensive.
         return self._sim.schedule(self._sim.now + delay, self._check_replicas, started)
+
+    def _read_states(self, _a: None, _b: None) -> None:
+        states = self.cluster.node_states(with_logs=False)
+        self._report_observation(observation("state", STATES_READ, observed=states))
 
     def _answer(self, answer: str, _b: None = None) -> None:
         self._report_observation(observation("state", answer))

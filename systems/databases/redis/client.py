@@ -13,6 +13,8 @@ Without the options `spellings` and `client`:
 - add, remove and elements use the set "s<key>".
 - txn runs GET, SET, APPEND and DEL on the strings "t<key>" between MULTI and EXEC. A list is stored
   as its elements, each after a comma, because a read does not say whether its key has a list.
+
+raw_commands.py has the operations of the workload `same-state`.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
+from functools import partial
 from hashlib import sha1
 from typing import Any
 
@@ -34,6 +37,7 @@ from weaklink.harness.history.op import FAIL, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
 from weaklink.harness.interfaces.external_system import format_client_error
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.harness.interfaces.same_state import COMMAND
 from weaklink.systems.databases.redis import spellings as forms
 from weaklink.systems.databases.redis.connection import (
     Command,
@@ -43,6 +47,7 @@ from weaklink.systems.databases.redis.connection import (
     find_error,
     open_connection,
 )
+from weaklink.systems.databases.redis.raw_commands import RAW_OPERATIONS, perform_raw
 from weaklink.systems.databases.redis.requests import (
     KeyLocation,
     RedisRequest,
@@ -190,7 +195,10 @@ class RedisSentinelClient:
         self._session = None
         complete = fail if is_read(op) else info
         try:
-            completion = await session.perform(op, spellings)
+            if op.f in RAW_OPERATIONS:
+                completion = await session.perform_raw(op, self._node, self._password)
+            else:
+                completion = await session.perform(op, spellings)
             if self._wait and not is_read(op):
                 confirmations = await session.wait_for_replicas(self._wait)
                 if confirmations < self._wait:
@@ -280,6 +288,19 @@ class _RedisSession:
             steps = [[f, key, next(results) if f == "r" else value] for f, key, value in op.value]
             return ok(op, steps)
         return ok(op, next(results, op.value))
+
+    async def perform_raw(self, op: Op, node: NodeAddress, password: str) -> Op:
+        """Return the completion of an operation that consists of the server's own commands."""
+        from redis.exceptions import RedisError
+
+        await self._select(0)
+        try:
+            connect = partial(open_connection, node, password)
+            return ok(op, await perform_raw(op, self._connection, connect))
+        except RedisError as error:
+            if op.f != COMMAND:
+                raise _ErrorAfterExecution(error) from error
+            raise
 
     async def wait_for_replicas(self, count: int) -> int:
         """Return how many replicas have confirmed the writes, once at least `count` have."""

@@ -65,6 +65,16 @@ _GUARANTEES = (
         workload="cas-register", system_options=_SYNCED, cluster_sizes=(1,), source=_TRANSACTIONS
     ),
 )
+# They need `COMMAND DOCS`, and absolute expiration times.
+_SINCE_VERSION_7 = (
+    Guarantee(
+        workload="same-state",
+        system_options=_SYNCED,
+        cluster_sizes=(1,),
+        source=f"{_MANAGEMENT}/persistence/",
+    ),
+    replace(_REPLICATION, name="replicated-state", workload="same-state", workload_options={}),
+)
 _SAFE_SETTINGS: dict[str, SafeValues] = {
     "settings.auto-aof-rewrite-min-size": ("4kb", "64kb"),
     "settings.auto-aof-rewrite-percentage": (10,),
@@ -122,7 +132,7 @@ def declare_redis(
         declare_faults(capabilities, faults, excluded, WALL_CLOCK_TIMERS),
         has_stale_reads=servers > 1 and options.can_fail_over,  # A deposed primary still answers.
         fails_over=options.can_fail_over,
-        guarantees=_GUARANTEES,
+        guarantees=_GUARANTEES if options.is_older_than(7) else _GUARANTEES + _SINCE_VERSION_7,
         cluster_sizes=(1, 2, 3),
         syncs_directories=True,
         needs_ordered_writes=True,  # After a gap in the log, an operator runs `redis-check-aof`.

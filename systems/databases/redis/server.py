@@ -23,7 +23,7 @@ from typing import Any, Self
 from msgspec import json
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.clients.outcome import ClassifyingClient, WrittenStrings
 from weaklink.harness.clients.redis import RedisClientFactory
@@ -53,6 +53,7 @@ from weaklink.harness.interfaces.external_system import (
 )
 from weaklink.harness.interfaces.features import Feature
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
+from weaklink.harness.interfaces.same_state import COMMAND, RequestDialect
 from weaklink.harness.interfaces.server_settings import ServerSetting, SettingReason
 from weaklink.harness.interfaces.system import manager_names
 from weaklink.nemesis.actions import Role
@@ -69,9 +70,11 @@ from weaklink.systems.databases.redis.connection import (
     pair_fields,
     parse_info,
 )
+from weaklink.systems.databases.redis.dialect import RedisDialect
 from weaklink.systems.databases.redis.dump import dump_server
 from weaklink.systems.databases.redis.guarantees import declare_redis
 from weaklink.systems.databases.redis.options import RedisOptions
+from weaklink.systems.databases.redis.raw_commands import RAW_OPERATIONS
 from weaklink.systems.databases.redis.spellings import STEPS
 from weaklink.systems.databases.redis.tasks import POLL_INTERVAL_S, TASKS, run_statements
 from weaklink.systems.databases.server import (
@@ -131,6 +134,11 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
                 keyless_operations=find_keyless_requests(options.client.redis),
                 value_operations=find_value_requests(options.client.redis),
             )
+        elif not options.is_older_than(7):  # Its dump lacks the times at which keys expire.
+            self.supports |= RAW_OPERATIONS
+            # A pipeline that times out is not compared, and one may wait for a rewrite of the log.
+            timeouts = dict.fromkeys(RAW_OPERATIONS - {COMMAND}, max(options.timeout, 20 * SECOND))
+            self.client_settings = replace(self.client_settings, operation_timeouts=timeouts)
         has_replicas = len(self.nodes) > 1
         sentinels = options.sentinels
         if sentinels is None:
@@ -300,7 +308,13 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         if node.name in self.managers:
             return None
         async with connect(node, self.password) as connection:
-            return await dump_server(connection)
+            return await dump_server(connection, with_bookkeeping=self.workload == "same-state")
+
+    def create_dialect(self) -> RequestDialect:
+        """Return what the workload `same-state` needs to know, unless `client` replaces it."""
+        if RAW_OPERATIONS <= self.supports:
+            return RedisDialect(len(self.nodes) - 1)
+        return RequestDialect()
 
     async def transfer_leadership(self, node: NodeId, cluster: ClusterContext) -> None:
         """Ask the first reachable sentinel for a failover. It chooses the successor itself."""

@@ -258,7 +258,12 @@ async def _delete_bulk_data(task: _Context) -> None:
 
 _RELOAD_SCRIPT = """local payload = redis.call('DUMP', KEYS[1])
 if not payload then return end
-redis.call('RESTORE', KEYS[1], math.max(redis.call('PTTL', KEYS[1]), 0), payload, 'REPLACE')"""
+local known, time = pcall(redis.call, 'PEXPIRETIME', KEYS[1])
+if known then
+  redis.call('RESTORE', KEYS[1], math.max(time, 0), payload, 'REPLACE', 'ABSTTL')
+else
+  redis.call('RESTORE', KEYS[1], math.max(redis.call('PTTL', KEYS[1]), 0), payload, 'REPLACE')
+end"""
 _YES_OR_NO = ("yes", "no")
 # These are the names of version 6.2, which later versions accept too.
 _PERSISTENCE_SETTINGS = {

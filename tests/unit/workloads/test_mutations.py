@@ -325,4 +325,5 @@ def test_every_workload_is_listed() -> None:
     listed = {name.partition("+")[0] for name, *_ in CASES}
     # No simulated system supports the others.
     expected = {name for name in IMPORT_PATHS if not name.startswith(MAELSTROM_PREFIX)}
-    assert listed == expected - {"etcd-robustness"}
+    # `same-state` judges dumps and no responses; test_same_state.py seeds its defects.
+    assert listed == expected - {"etcd-robustness", "same-state"}

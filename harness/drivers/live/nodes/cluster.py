@@ -220,6 +220,11 @@ class LiveCluster(ABC):
     def _has_lagging_replica(self) -> bool:
         return any(state.is_changing for state in self._awaited_states.values())
 
+    async def read_states(self) -> dict[NodeId, NodeState]:
+        """Return the current state of each running node that reports one."""
+        states = await self._poll_states(self._nodes)
+        return {node: state for node, state in states.items() if state is not None}
+
     async def _poll_states(self, nodes: Iterable[NodeId]) -> ReportedStates:
         """Ask each running node once for its state."""
         states: ReportedStates = dict.fromkeys(nodes)

@@ -195,7 +195,8 @@ def test_service_check_notices_ignored_deletes_where_reads_may_be_stale(
 
 @pytest.mark.quick
 def test_every_workload_is_a_subject() -> None:
-    assert set(map(get_workload_name, SUBJECTS)) == set(IMPORT_PATHS)
+    # `same-state` knows no operation's meaning, so it cannot tell that one is ignored.
+    assert set(map(get_workload_name, SUBJECTS)) == set(IMPORT_PATHS) - {"same-state"}
 
 
 @pytest.mark.quick

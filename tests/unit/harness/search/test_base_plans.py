@@ -225,6 +225,7 @@ def test_option_of_another_guarantee_selects_that_one() -> None:
         "redis-replication",
         "redis-replicated-set",
         "redis-replicated-registers",
+        "redis-replicated-state",
     ]
     assert notice.startswith("left out, because they need another value of nodes")
 
