@@ -21,6 +21,7 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results.atomic_files import exclusive_lock
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.run_directory import read_file_format, safe_read_json, write_json
 from weaklink.harness.results.run_result import RunResult
 
@@ -42,6 +43,7 @@ class MatrixRun(Struct, frozen=True):
         invalid_checks: The checks that found a violation, whether or not the plan expects it.
         missing_anomalies: The checks that found no violation, although the plan expects one.
         remarks: The run's notes, warnings, gaps and disabled checks, by their codes or names.
+        build: The build, without the digests of the single programs.
     """
 
     cell: CellLabels
@@ -59,6 +61,7 @@ class MatrixRun(Struct, frozen=True):
     role_changes: int = 0
     longest_outage_ns: Nanos | None = None
     performance: RunPerformance = RunPerformance()
+    build: ProgramBuild = ProgramBuild()
 
     @classmethod
     def from_result(cls, result: RunResult) -> MatrixRun:
@@ -97,6 +100,7 @@ class MatrixRun(Struct, frozen=True):
             role_changes=len(evidence.role_changes),
             longest_outage_ns=evidence.longest_outage_ns,
             performance=evidence.performance,
+            build=replace(result.build, programs={}),
         )
 
 

@@ -19,11 +19,13 @@ class ProgramBuild(Struct, frozen=True, omit_defaults=True):
         digest: A SHA-256 of the programs' contents and the packages' versions. Names, paths and
             modification times do not affect it.
         programs: The SHA-256 of each program, by its path.
+        name: What reports call the system, if that is the file name of its program.
     """
 
     commit: str = ""
     digest: str = ""
     programs: Mapping[str, str] = {}
+    name: str = ""
 
     def __bool__(self) -> bool:
         return bool(self.commit or self.digest)
@@ -32,10 +34,19 @@ class ProgramBuild(Struct, frozen=True, omit_defaults=True):
         """Describe the build in a few words.
 
         >>> print(ProgramBuild("3f2a9c1d0e" * 4, "77b0c4e21a" * 6))
-        commit 3f2a9c1d0, programs 77b0c4e21
+        commit 3f2a9c1d0 (programs 77b0c4e21)
         """
-        parts = {"commit": shorten_hash(self.commit), "programs": shorten_hash(self.digest)}
-        return ", ".join(f"{name} {value}" for name, value in parts.items() if value)
+        commit = shorten_hash(self.commit)
+        digest = shorten_hash(self.digest)
+        if commit and digest:
+            return f"commit {commit} (programs {digest})"
+        if commit:
+            return f"commit {commit}"
+        return f"programs {digest}" if digest else ""
+
+    def without_details(self) -> ProgramBuild:
+        """Return only the commit and the digest."""
+        return ProgramBuild(self.commit, self.digest)
 
     def has_same_programs(self, other: ProgramBuild) -> bool:
         """Return whether both builds have a digest, and it is the same."""

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from weaklink.harness.base.project_imports import resolve_module_name
 from weaklink.harness.build.build import RunnableTest
+from weaklink.harness.build.describe.plan_info import is_named_after_file
 from weaklink.harness.build.seeded_bugs import bugs_in_plan
 from weaklink.harness.drivers.live.processes.child_env import child_environment
 from weaklink.harness.interfaces.external_system import ExternalSystem
@@ -37,8 +38,9 @@ _IMPORT = re.compile(rb"(?m)^[ \t]*(?:from|import)[ \t]+(\w+)")
 
 def identify_build(plan: Plan, test: RunnableTest) -> ProgramBuild:
     """Return the current commit, and the digests of the programs that `test` will run."""
+    system = test.driver_config.system
     digests = {}
-    for path in _add_imported_modules(_list_programs(plan, test.driver_config.system)):
+    for path in _add_imported_modules(_list_programs(plan, system)):
         with suppress(OSError):  # The driver reports a program that is missing.
             digests[path] = _hash_package(path) if path.is_dir() else _hash_file(path)
 
@@ -50,6 +52,7 @@ def identify_build(plan: Plan, test: RunnableTest) -> ProgramBuild:
         commit=find_commit(),
         digest=_hash_lines(parts) if parts else "",
         programs={secrets.redact(_format_path(path)): digest for path, digest in digests.items()},
+        name=secrets.redact(system.name) if is_named_after_file(plan) else "",
     )
 
 

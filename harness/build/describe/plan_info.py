@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
 from weaklink.harness.base.durations import Nanos
@@ -18,7 +18,7 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System, is_import_path
 from weaklink.harness.interfaces.workload import SystemInfo
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
 from weaklink.systems import get_system_traits
 
 
@@ -64,6 +64,26 @@ def system_name(plan: Plan) -> str:
         with suppress(UserError):  # The program may be gone when an old run is displayed.
             return build_plan_system(plan).name
     return plan.system.name
+
+
+def is_named_after_file(plan: Plan) -> bool:
+    """Return whether `system_name` is the file name of a program, which any rebuild may change."""
+    if plan.system.name != SERVICES:
+        return plan.system.name in (PROGRAM, "maelstrom")
+    services = plan.system.options.get("services")
+    if not isinstance(services, Mapping):
+        return False
+    processes = [service for service in services.values() if not _is_request(service)]
+    return len(processes) == 1 and isinstance(processes[0], Mapping) and "command" in processes[0]
+
+
+def _is_request(service: object) -> bool:
+    return isinstance(service, Mapping) and "oneshot" in service and "command" not in service
+
+
+def find_program_names(plans: Iterable[Plan]) -> set[str]:
+    """Return the names of those systems that are named after the file of a program."""
+    return {system_name(plan) for plan in plans if is_named_after_file(plan)}
 
 
 def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:

@@ -39,6 +39,7 @@ from weaklink.harness.report.text.performance import (
     format_utilization,
 )
 from weaklink.harness.results.matrix_record import CellLabels, MatrixRecord, MatrixRun
+from weaklink.harness.results.program_build import shorten_hash
 
 MAX_DEFAULT_OPERATIONS = 3  # Of more, only the total and the slowest are shown.
 _PHASE_DESCRIPTIONS = {
@@ -127,6 +128,8 @@ class MatrixTable:
         self._has_faults = any(RunPhase.DURING in run.performance.phases for run in self._measured)
         self._has_one_workload = len({cell.workload for cell in record.cells}) == 1
         self._is_unpaced = any(run.performance.requested_rate is None for run in self._measured)
+        self._has_failures = any(run.exit_code == EXIT_FAILED for run in record.runs)
+        self._compares_builds = len({run.build.digest for run in record.runs if run.build.name}) > 1
         self.figures = record.display.figures or self._choose_figures()
         self.phase = record.display.phase or self._choose_phase()
         self.columns: list[FigureColumn] = []
@@ -138,7 +141,7 @@ class MatrixTable:
                 self.columns += [FigureColumn(figure, self.phase, name) for name in operations]
 
     def _choose_figures(self) -> tuple[MatrixFigure, ...]:
-        if not self._has_one_workload:
+        if not self._has_one_workload or (self._compares_builds and self._has_failures):
             return MatrixFigure.VERDICT, MatrixFigure.THROUGHPUT
         if self._is_unpaced or "rate" in self.record.dimensions:
             return MatrixFigure.THROUGHPUT, MatrixFigure.P50, MatrixFigure.P99
@@ -196,7 +199,8 @@ class MatrixTable:
         Whatever the plan selects, the achieved rate, outages, long start-ups, unserved requests and
         role changes are added, since a latency is misleading without them.
         """
-        texts = {column.heading: self._format_column(column) for column in self.columns}
+        texts = self._format_failures()
+        texts |= {column.heading: self._format_column(column) for column in self.columns}
         phases_by_row = [select_phases(row.runs, self.phase) for row in self.rows]
         limits = list(map(self._name_bottlenecks, self.rows))
         if any(limits):
@@ -225,6 +229,16 @@ class MatrixTable:
         return texts | {
             heading: values for heading, values in counts.items() if set(values) - {"0", NO_VALUE}
         }
+
+    def _format_failures(self) -> dict[str, list[str]]:
+        """Return the columns that count each cell's failed runs, and identify its programs."""
+        texts = {}
+        is_repeated = any(len(row.runs) > 1 for row in self.rows)
+        if self._compares_builds or (is_repeated and self._has_failures):
+            texts["failed"] = list(map(_count_failed_runs, self.rows))
+        if self._compares_builds:
+            texts["programs"] = list(map(_list_digests, self.rows))
+        return texts
 
     def _format_column(self, column: FigureColumn) -> list[str]:
         return [column.format_value(row.runs) for row in self.rows]
@@ -367,6 +381,16 @@ class MatrixTable:
             return ""
         cells = dict.fromkeys(f"[{self.describe_cell(run.cell)}]" for run in runs)
         return f" (for {join_truncated(cells)})"
+
+
+def _count_failed_runs(row: MatrixRow) -> str:
+    failed = sum(run.exit_code == EXIT_FAILED for run in row.runs)
+    return f"{failed:,} of {len(row.runs):,}" if row.runs else NO_VALUE
+
+
+def _list_digests(row: MatrixRow) -> str:
+    digests = dict.fromkeys(shorten_hash(run.build.digest) for run in row.runs)
+    return join_truncated(filter(None, digests)) or NO_VALUE
 
 
 def _name_top_senders(phases: Sequence[PhaseFigures]) -> str:

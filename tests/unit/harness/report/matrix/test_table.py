@@ -24,6 +24,7 @@ from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.plots.matrix import draw_matrix
 from weaklink.harness.report.text.performance import summarize_performance
 from weaklink.harness.results.matrix_record import MatrixRecord, MatrixRun, PlannedCell
+from weaklink.harness.results.program_build import ProgramBuild
 
 STARTED = datetime(2030, 1, 1, tzinfo=UTC)
 UNSERVED = OperationFigures(timeouts=50)
@@ -163,3 +164,17 @@ def test_figure_in_a_note_is_attributed_to_its_own_run() -> None:
     runs = [replace(make_run(cell, None), remarks={"late": f"{cell} s"}) for cell in "789"]
     notes = MatrixTable(make_record(*runs)).list_notes()
     assert "Note (a=7; similar in 2 other runs): 7 s" in notes
+
+
+def test_builds_of_a_program_are_compared_by_their_failed_runs() -> None:
+    good = replace(make_run("good", served(2)), build=ProgramBuild(digest="a" * 64, name="good"))
+    bad = replace(make_run("bad", UNSERVED), build=ProgramBuild(digest="b" * 64, name="bad"))
+    failed = replace(bad, exit_code=EXIT_FAILED)
+    table = MatrixTable(make_record(good, good, good, bad, failed, failed))
+    figures = table.format_figures()
+    assert figures["failed"] == ["0 of 3", "2 of 3"]
+    assert figures["programs"] == ["a" * 9, "b" * 9]
+    assert MatrixFigure.P50 not in table.figures
+
+    assert MatrixFigure.P50 in MatrixTable(make_record(good, bad)).figures
+    assert "failed" not in MatrixTable(make_record(good, good)).format_figures()
