@@ -15,13 +15,19 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build import seeded_bugs
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.former_signatures import PROGRAM_SUBJECT
 from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures, select_new_failures
 from weaklink.harness.results.signature import FailureSignature
 
 
+def name_subject(plan: Plan) -> str:
+    """Return what signatures call a plan's system. A program's file name is no part of them."""
+    return PROGRAM_SUBJECT if plan_info.is_named_after_file(plan) else plan_info.system_name(plan)
+
+
 def format_signature(plan: Plan, signature: FailureSignature) -> str:
     """Prefix a check's signature with the name of the system and of any seeded bugs."""
-    subject = plan_info.system_name(plan)
+    subject = name_subject(plan)
     if bugs := seeded_bugs.bugs_in_plan(plan):
         subject += f" with {', '.join(bugs)}"
     return f"{subject}: {signature}"

@@ -27,18 +27,16 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.install_hints import require_libraries
 from weaklink.harness.base.log import log_warning, write_traceback
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.build.describe.plan_info import (
-    describe_system,
-    guess_driver_kind,
-    system_name,
-)
+from weaklink.harness.build.describe.plan_info import describe_system, guess_driver_kind
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.check.accepted_failures import name_subject
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.error_findings import error_to_finding
 from weaklink.harness.results.headlines import format_error_headline
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.repro_command import format_report_command
 from weaklink.harness.results.run_directory import (
     create_run_directory,
@@ -49,6 +47,7 @@ from weaklink.harness.results.run_directory import (
 )
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
+from weaklink.harness.run.build_identity import find_commit
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 
@@ -273,7 +272,7 @@ def as_run_result(outcome: RunResult | InfrastructureError, plan: Plan, command:
 def error_signature(plan: Plan, error: ErrorInfo) -> str:
     """Return the failure signature of a run that an error prevented from finishing."""
     signature = FailureSignature.from_finding("error", Verdict.INVALID, error_to_finding(error))
-    return f"{system_name(plan)}: {signature}"
+    return f"{name_subject(plan)}: {signature}"
 
 
 def error_result(
@@ -296,4 +295,5 @@ def error_result(
         summary=format_error_headline(error),
         error=error,
         cell=plan.cell_labels,
+        build=ProgramBuild(find_commit()),
     )

@@ -182,13 +182,14 @@ def _file_issues(
 ) -> Iterator[tuple[str, str]]:
     """Find or file an issue for each failure that needs one, and yield `(signature, url)`.
 
-    A failure needs an issue if it has none, or if it regressed after its issue was closed. Runs
-    without a verdict get no issue.
+    A failure needs an issue if it has none, or if its issue was closed before it regressed or
+    changed. Runs without a verdict get no issue.
     """
     unreported = [
         group
         for group in groups
-        if group.exit_code == EXIT_FAILED and (not group.link or group.state == REGRESSED)
+        if group.exit_code == EXIT_FAILED
+        and (not group.link or group.state == REGRESSED or group.differs_from_acceptance)
     ]
     open_issues = list(_list_open_issues(client)) if unreported else []
     url_by_marker = {
@@ -196,7 +197,8 @@ def _file_issues(
     }
     remaining = MAX_NEW_ISSUES
     for group in unreported:
-        if url := url_by_marker.get(text.format_issue_marker(group.signature)):
+        markers = map(text.format_issue_marker, (group.signature, *group.former_signatures))
+        if url := next(filter(None, map(url_by_marker.get, markers)), None):
             yield group.signature, url
         elif remaining and group.link not in dict(open_issues):
             remaining -= 1

@@ -4,7 +4,10 @@
   saved, and `checked_run` adds the history and the proofs for reports. `program_build` says
   which programs ran. `run_directory` has the files.
 - A failure: `signature` identifies it, `attribution` guesses its cause, and `repro_command` says
-  how to repeat it.
-- Many runs: `campaign_stats` counts them, `triage` tracks their failures across sessions, and
-  `job_status` says whether a CI job's results are complete.
+  how to repeat it. `former_signatures` migrates those of format 1.
+- An accepted failure: `circumstances` decides whether it has changed, and `acceptance_history`
+  whether it is fixed.
+- Many runs: `campaign_stats` counts them, `triage` tracks their failures across sessions,
+  `build_history` finds where each began, and `job_status` says whether a CI job's results are
+  complete.
 """

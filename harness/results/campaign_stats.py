@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -33,7 +34,11 @@ from weaklink.harness.plan.migration import (
     READABLE_FORMATS,
     reject_newer_format,
 )
+from weaklink.harness.results.build_history import BuildTally
+from weaklink.harness.results.circumstances import Occurrences
+from weaklink.harness.results.former_signatures import FORMAT_WITH_FILE_NAMES, migrate_signature
 from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
@@ -101,6 +106,8 @@ class SavedRunSummary(Struct):
     evidence: _SavedEvidence = _SavedEvidence()
     assertion_coverage: dict[str, AssertionCoverage] = {}
     cell: dict[str, str] = {}
+    build: ProgramBuild = ProgramBuild()
+    format_version: int = FORMAT_VERSION
     directory: str = ""
     start_time: datetime = datetime.min
     read_error: str = ""
@@ -115,7 +122,8 @@ class FailureStats(Struct, omit_defaults=True):
     other fields describe the best example. Its directory is relative to the results directory, or
     "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence,
     or the search has given `REVIEW_REASON`. `plans` counts all runs by the name of their plan, and
-    `accepted_plans` only the accepted ones.
+    `accepted_plans` only the accepted ones. `acceptance_note` says how the runs differ from those
+    that the user accepted. If `differs_from_acceptance`, that is why they are not accepted.
     """
 
     runs: RunCount
@@ -131,6 +139,8 @@ class FailureStats(Struct, omit_defaults=True):
     is_deterministic: bool = False
     plans: dict[str, RunCount] = {}
     accepted_plans: dict[str, RunCount] = {}
+    acceptance_note: str = ""
+    differs_from_acceptance: bool = False
 
     @property
     def is_for_review(self) -> bool:
@@ -149,12 +159,18 @@ class PlanFileTally(Struct, omit_defaults=True):
             when the earlier tallies are deleted.
         passed: The number of passing runs of each configuration.
         failed: The number of runs with each finding, by its signature and their configuration.
+        decided: The number of runs of each configuration that passed or had a violation.
+        occurrences: The circumstances of the runs with each violation, with the keys of `failed`.
+        build: The commit and the digest of the last of those runs.
     """
 
     reasons: dict[str, str] = {}
     obsolete: dict[str, str] = {}
     passed: dict[str, RunCount] = {}
     failed: dict[str, dict[str, RunCount]] = {}
+    decided: dict[str, RunCount] = {}
+    occurrences: dict[str, dict[str, Occurrences]] = {}
+    build: ProgramBuild = ProgramBuild()
 
     def add(self, later: PlanFileTally) -> None:
         """Add the runs of a later tally, whose entries replace the earlier ones."""
@@ -163,6 +179,21 @@ class PlanFileTally(Struct, omit_defaults=True):
         self.passed = _add_counts(self.passed, later.passed)
         for signature, counts in later.failed.items():
             self.failed[signature] = _add_counts(self.failed.get(signature, {}), counts)
+        self.decided = _add_counts(self.decided, later.decided)
+        self.build = later.build or self.build
+        for signature, by_configuration in later.occurrences.items():
+            known = self.occurrences.setdefault(signature, {})
+            for name, added in by_configuration.items():
+                known[name] = known[name] + added if name in known else added
+
+    def list_occurrences(self, signature: str) -> list[Occurrences]:
+        """Return how often a violation occurred in each configuration, also if that is never."""
+        by_configuration = self.occurrences.get(signature, {})
+        listed = []
+        for name, runs in sorted(self.decided.items()):
+            failed = by_configuration.get(name, Occurrences(configuration=name, runs=0))
+            listed.append(replace(failed, runs=max(runs, failed.runs)))
+        return listed
 
 
 class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
@@ -185,6 +216,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         plan_files: What decides whether an acceptance is obsolete, by the keys of `unaccepted`.
         session_id: What `get_session_id` returned during these runs.
         time_use: Where a live campaign's wall time went. A session has none.
+        program_names: The file names of a campaign's programs, which older signatures contain.
+        builds: The runs of each build. A session may have several entries for one.
     """
 
     started: AwareDatetime
@@ -204,6 +237,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     plan_files: dict[str, PlanFileTally] = {}
     session_id: str = ""
     time_use: TimeUse | None = None
+    program_names: set[str] = set()
+    builds: list[BuildTally] = []
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -228,6 +263,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             self.passed.setdefault(name, 0)  # The entry also shows that the configuration ran.
             if run.exit_code == EXIT_OK:
                 self.passed[name] += 1
+        if run.build:
+            self._count_for_build(run, start_time, configurations, signature)
         if signature:
             stats = FailureStats(
                 runs=1,
@@ -246,10 +283,45 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             )
             self._add_failure_stats(signature, stats)
 
+    def _count_for_build(
+        self,
+        run: RunResult | SavedRunSummary,
+        start_time: datetime,
+        configurations: dict[str, int],
+        signature: str,
+    ) -> None:
+        build = run.build.without_details()
+        tally = next((tally for tally in self.builds if tally.build == build), None)
+        if tally is None:
+            tally = BuildTally(build, start_time)
+            self.builds.append(tally)
+        if run.exit_code == EXIT_OK:
+            tally.passed = _add_counts(tally.passed, configurations)
+        if signature:
+            tally.failed[signature] = tally.failed.get(signature, 0) + len(configurations)
+
     def count_plan_runs(self, plan: str, exit_code: int, runs: int) -> None:
         """Add `runs` to the number of runs of a plan that ended with `exit_code`."""
         counts = self.plan_exit_codes.setdefault(plan, {})
         counts[exit_code] = counts.get(exit_code, 0) + runs
+
+    def migrate_signatures(self, program_names: Collection[str]) -> None:
+        """Give the signatures of a tally in format 1 today's form, which several may share."""
+        migrate = partial(migrate_signature, program_names=program_names)
+        failures = self.failures
+        self.failures = {}
+        for signature, stats in failures.items():
+            self._add_failure_stats(migrate(signature), stats)
+        self.retried = {migrate(signature): codes for signature, codes in self.retried.items()}
+        for file, signatures in self.unaccepted.items():
+            self.unaccepted[file] = set(map(migrate, signatures))
+        for file, former in self.plan_files.items():
+            self.plan_files[file] = PlanFileTally(
+                {migrate(signature): reason for signature, reason in former.reasons.items()},
+                {migrate(signature): reason for signature, reason in former.obsolete.items()},
+                former.passed,
+                {migrate(signature): counts for signature, counts in former.failed.items()},
+            )
 
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
         """Add `stats` to the statistics of the failure that `signature` identifies."""
@@ -321,8 +393,8 @@ def describe_skipped_runs(results_dir: Path) -> str:
     )
 
 
-def list_readable_tallies(results_dir: Path) -> list[Path]:
-    """Return the tally files in a format that this release reads.
+def list_readable_tallies(results_dir: Path) -> dict[Path, int]:
+    """Return the format of each tally file that this release reads.
 
     Older ones are left out, so that their runs are never pruned, and their failures never count as
     resolved.
@@ -335,7 +407,7 @@ def list_readable_tallies(results_dir: Path) -> list[Path]:
         with suppress(UserError):
             versions[path] = read_file_format(path)
     reject_newer_format(results_dir, max(versions.values(), default=0))
-    return [path for path, version in versions.items() if version in READABLE_FORMATS]
+    return {path: version for path, version in versions.items() if version in READABLE_FORMATS}
 
 
 def load_tally(path: Path) -> RunTally:
@@ -356,17 +428,29 @@ def load_signatures(run_dir: Path) -> list[str]:
     return signatures
 
 
-def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
+def load_tallies(results_dir: Path, program_names: Collection[str] = ()) -> dict[Path, RunTally]:
     """Load each campaign's saved run statistics, by file path. Skip unreadable files.
+
+    Older signatures are migrated for `program_names`, and for the programs of newer campaigns.
 
     Raises:
         UserError: If a file has a newer format.
     """
     found = {}
-    for path in list_readable_tallies(results_dir):
+    versions = list_readable_tallies(results_dir)
+    for path in versions:
         with suppress(UserError):
             found[path] = load_tally(path)
+    names = {*program_names, *list_program_names(found.values())}
+    for path, tally in found.items():
+        if versions[path] == FORMAT_WITH_FILE_NAMES:
+            tally.migrate_signatures(names)
     return found
+
+
+def list_program_names(campaigns: Iterable[RunTally]) -> set[str]:
+    """Return the file names of the programs that some campaigns have tested."""
+    return {name for tally in campaigns for name in tally.program_names}
 
 
 def group_into_sessions(
@@ -467,6 +551,7 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
         for name, runs in tally.gaps.items():
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
+        session.builds += tally.builds
         _add_campaign_fields(session, tally)
         for name, stats in tally.failures.items():
             session.failures[name] = (
@@ -520,6 +605,8 @@ def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> Failur
         first=min(preferred.first, other.first),
         last=max(preferred.last, other.last),
         accepted_reason=preferred.accepted_reason if other.accepted_reason else "",
+        acceptance_note=best.acceptance_note or preferred.acceptance_note or other.acceptance_note,
+        differs_from_acceptance=preferred.differs_from_acceptance or other.differs_from_acceptance,
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -32,10 +32,12 @@ from weaklink.harness.results.triage import (
 RUN_RETENTION = timedelta(days=7)  # After this, a campaign's runs are deleted unless still needed.
 
 
-def load_failures(results_dir: Path) -> dict[str, FailureRecord]:
+def load_failures(
+    results_dir: Path, program_names: Collection[str] = ()
+) -> dict[str, FailureRecord]:
     """Load the failure records by signature. A missing or corrupt file gives none.
 
-    A corrupt file is renamed to a backup.
+    A corrupt file is renamed to a backup. `program_names` are as in `read_failure_records`.
 
     Raises:
         ForeignFileError: If Weaklink did not write the file.
@@ -46,7 +48,7 @@ def load_failures(results_dir: Path) -> dict[str, FailureRecord]:
         return {}
     check_replaceable(path, FAILURE_DATABASE)
     try:
-        return read_failure_records(path)
+        return read_failure_records(path, program_names)
     except UserError as error:
         if error.code == ErrorCode.RESULTS_FORMAT:
             raise
@@ -57,7 +59,9 @@ def load_failures(results_dir: Path) -> dict[str, FailureRecord]:
 
 
 @contextmanager
-def edit_failures(results_dir: Path) -> Iterator[dict[str, FailureRecord]]:
+def edit_failures(
+    results_dir: Path, program_names: Collection[str] = ()
+) -> Iterator[dict[str, FailureRecord]]:
     """Lock the database, provide its records by signature, and save the changes to them.
 
     Raises:
@@ -65,7 +69,7 @@ def edit_failures(results_dir: Path) -> Iterator[dict[str, FailureRecord]]:
         ForeignFileError: If Weaklink did not write the file.
     """
     with exclusive_lock(results_dir):
-        records = load_failures(results_dir)
+        records = load_failures(results_dir, program_names)
         yield records
         write_json(results_dir / FAILURES_FILE, records)
 

@@ -28,8 +28,7 @@ from weaklink.harness.results.run_directory import (
 )
 from weaklink.harness.results.triage import (
     FAILURES_FILE,
-    MAX_EXAMPLES,
-    FailureRecord,
+    merge_failure_records,
     read_failure_records,
 )
 
@@ -61,7 +60,7 @@ def copy_job_results(job_dir: Path, results_dir: Path) -> None:
             for signature, record in job_records.items():
                 for example in record.examples:
                     example.plan = _rename_runs(example.plan, renamed)
-                records[signature] = _merge_records(records.get(signature, record), record)
+                records[signature] = merge_failure_records(records.get(signature, record), record)
 
 
 def copy_sweep_reports(job_dirs: Sequence[Path], results_dir: Path) -> None:
@@ -122,19 +121,6 @@ def _rename_runs(text: str, renamed: Mapping[str, str]) -> str:
     for old, new in renamed.items():
         text = text.replace(old, new)
     return text
-
-
-def _merge_records(merged: FailureRecord, added: FailureRecord) -> FailureRecord:
-    older, newer = sorted((merged, added), key=lambda record: record.last)
-    examples = {example.plan: example for example in newer.examples + older.examples}
-    return FailureRecord(
-        first=min(filter(None, (merged.first, added.first)), default=""),
-        last=newer.last,
-        count=max(merged.count, added.count),  # They may overlap. The tallies have exact counts.
-        system=newer.system,
-        link=merged.link or added.link,
-        examples=list(examples.values())[:MAX_EXAMPLES],
-    )
 
 
 def _have_same_content(first: Path, second: Path) -> bool:

@@ -20,6 +20,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.machine.installer.spec import InstalledPackage
+from weaklink.harness.results.circumstances import Circumstances
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
@@ -100,6 +101,7 @@ class RunResult(RunObservations, frozen=True):
         time_use: Where the wall time went, if the run was live and had no error.
         nearby_faults: The lines of a timeline of the main violation and the faults near it.
         build: The commit, and the digest of the programs that ran.
+        circumstances: When and where each unexpected violation first occurred, by signature.
     """
 
     plan: str
@@ -130,6 +132,7 @@ class RunResult(RunObservations, frozen=True):
     time_use: TimeUse | None = None
     nearby_faults: tuple[str, ...] = ()
     build: ProgramBuild = ProgramBuild()
+    circumstances: Mapping[str, Circumstances] = {}
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

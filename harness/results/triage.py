@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
+from itertools import takewhile
 from pathlib import Path
 
 from msgspec import Struct
@@ -22,12 +23,15 @@ from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_c
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.acceptance_history import AcceptanceStatus, track_acceptances
+from weaklink.harness.results.build_history import FailureOrigin, find_origin
 from weaklink.harness.results.campaign_stats import FailureStats, RunTally, SavedRunSummary
 from weaklink.harness.results.fix_tracker import (
     MAX_CHANCE_OF_ABSENCE,
     FixTracker,
     compute_chance_of_absence,
 )
+from weaklink.harness.results.former_signatures import FORMAT_WITH_FILE_NAMES, migrate_signature
+from weaklink.harness.results.program_build import shorten_hash
 from weaklink.harness.results.run_directory import (
     FAILURE_REPORT_FILE,
     VersionedFile,
@@ -86,6 +90,7 @@ class FailureRecord(Struct):
         link: A URL that the user may add, such as that of an issue.
         examples: Plans that triggered it, smallest first. Different bugs can share a signature, so
             the example of a fixed bug is kept along with newer ones.
+        former_signatures: What release 0.1.0 called the failure, and marked its issues with.
     """
 
     first: str = ""
@@ -95,20 +100,55 @@ class FailureRecord(Struct):
     link: str = ""
     examples: list[FailureExample] = []
     format_version: int = FORMAT_VERSION
+    former_signatures: list[str] = []
 
 
-def read_failure_records(path: Path) -> dict[str, FailureRecord]:
-    """Read a failures.json. Raise UserError if it is damaged, or a newer version saved it."""
-    for record in safe_read_json(path, dict[str, VersionedFile]).values():
-        reject_newer_format(path, record.format_version)
-    return safe_read_json(path, dict[str, FailureRecord])
+def read_failure_records(
+    path: Path, program_names: Collection[str] = ()
+) -> dict[str, FailureRecord]:
+    """Read a failures.json, and migrate the older signatures of the named programs.
+
+    Raises:
+        UserError: If the file is damaged, or a newer version saved it.
+    """
+    versions = safe_read_json(path, dict[str, VersionedFile])
+    for saved in versions.values():
+        reject_newer_format(path, saved.format_version)
+    records: dict[str, FailureRecord] = {}
+    for saved_signature, record in safe_read_json(path, dict[str, FailureRecord]).items():
+        signature = saved_signature
+        if versions.get(signature, record).format_version <= FORMAT_WITH_FILE_NAMES:
+            record.format_version = FORMAT_WITH_FILE_NAMES  # That format had no such field.
+            signature = migrate_signature(saved_signature, program_names)
+        if signature != saved_signature:
+            record.former_signatures = [saved_signature]
+            record.format_version = FORMAT_VERSION
+        known = records.get(signature)
+        records[signature] = merge_failure_records(known, record) if known else record
+    return records
+
+
+def merge_failure_records(merged: FailureRecord, added: FailureRecord) -> FailureRecord:
+    """Combine two records of one failure."""
+    older, newer = sorted((merged, added), key=lambda record: record.last)
+    examples = {example.plan: example for example in newer.examples + older.examples}
+    return FailureRecord(
+        first=min(filter(None, (merged.first, added.first)), default=""),
+        last=newer.last,
+        count=max(merged.count, added.count),  # They may overlap. The tallies have exact counts.
+        system=newer.system,
+        link=merged.link or added.link,
+        examples=list(examples.values())[:MAX_EXAMPLES],
+        format_version=max(merged.format_version, added.format_version),
+        former_signatures=sorted({*merged.former_signatures, *added.former_signatures}),
+    )
 
 
 class SessionSummary(Struct, frozen=True):
     """The number of runs in a session, by result, gap and plan.
 
     `errored` runs have no verdict. `tolerated` counts those of the failed runs that do not fail a
-    search, by one of TOLERATED_STATES and then by plan.
+    search, by one of TOLERATED_STATES and then by plan. `commits` are abbreviated, oldest first.
     """
 
     start_time: datetime
@@ -122,6 +162,7 @@ class SessionSummary(Struct, frozen=True):
     plan_exit_codes: Mapping[str, Mapping[int, int]] = {}
     session_id: str = ""
     tolerated: Mapping[str, Mapping[str, int]] = {}
+    commits: tuple[str, ...] = ()
 
 
 class SessionStatus(Struct, frozen=True):
@@ -149,6 +190,9 @@ class FailureGroup(Struct, frozen=True):
         plot: A PNG file.
         link: The URL from failures.json, or "".
         remedy: How to resolve an unknown verdict, or "".
+        former_signatures: As in `FailureRecord`.
+        origin: The builds between which it began, or last regressed, if they are known.
+        differs_from_acceptance: Whether it has an entry that did not cover its latest runs.
     """
 
     signature: str
@@ -167,6 +211,9 @@ class FailureGroup(Struct, frozen=True):
     failure_report: Path | None
     link: str
     remedy: str = ""
+    former_signatures: tuple[str, ...] = ()
+    origin: FailureOrigin | None = None
+    differs_from_acceptance: bool = False
 
 
 class TriageReport(Struct, frozen=True):
@@ -210,9 +257,14 @@ def load_triage(
     """
     with gc_paused():
         runs = campaign_stats.load_run_summaries(results_dir)
-    campaigns = campaign_stats.load_tallies(results_dir)
+    program_names = {run.build.name for run in runs if run.build.name}
+    campaigns = campaign_stats.load_tallies(results_dir, program_names)
     if unsaved:
         campaigns.update(unsaved)
+    program_names |= campaign_stats.list_program_names(campaigns.values())
+    for run in runs:
+        if run.format_version == FORMAT_WITH_FILE_NAMES:
+            run.signature = migrate_signature(run.signature, program_names)
     tallies = campaign_stats.group_into_sessions(
         campaigns.values(),
         _mark_accepted_reproductions(results_dir, runs, campaigns.values()),
@@ -223,7 +275,7 @@ def load_triage(
     acceptances = track_acceptances(tallies)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
-        records = read_failure_records(results_dir / FAILURES_FILE)
+        records = read_failure_records(results_dir / FAILURES_FILE, program_names)
 
     run_dirs = {run.directory: results_dir / run.directory for run in runs if run.exit_code}
     signatures = {signature for session in tallies for signature in session.failures}
@@ -317,12 +369,18 @@ def format_day_and_time(time: datetime) -> str:
 
 
 class _FailureTracker:
-    """Tracks the state of one failure group from session to session."""
+    """Tracks the state of one failure group from session to session.
+
+    Attributes:
+        onset: The session in which the failure began, returned or changed, if its results remain.
+    """
 
     def __init__(self, signature: str, *, is_known: bool) -> None:
         self.signature = signature
         self.state = ONGOING if is_known else ""
         self.fix = FixTracker()
+        self.onset: RunTally | None = None
+        self._differed_from_acceptance = False
 
     def add_session(
         self, session: RunTally, acceptances: Sequence[AcceptanceStatus]
@@ -341,16 +399,14 @@ class _FailureTracker:
         stats = session.failures.get(self.signature)
         self.fix.add_session(stats.configurations if stats else {}, session.passed, retried)
         if stats:
-            if any(_has_returned_in(session, entry) for entry in entries):
-                self.state = ONGOING if self.state in (REGRESSED, ONGOING) else REGRESSED
-            elif stats.is_for_review:
-                self.state = FOR_REVIEW
-            elif stats.accepted_reason:
-                self.state = ACCEPTED
-            elif self.state in TOLERATED_STATES:
-                self.state = NEW
-            else:
-                self.state = {"": NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
+            has_changed = stats.differs_from_acceptance and not self._differed_from_acceptance
+            self._differed_from_acceptance = stats.differs_from_acceptance
+            if has_changed or self.state in ("", RESOLVED):
+                self.onset = session
+            has_returned = any(_has_returned_in(session, entry) for entry in entries)
+            self.state = (
+                NEW if has_changed else self._choose_state(stats, has_returned=has_returned)
+            )
             return SessionStatus(self.state, stats.runs)
 
         # The failure may be fixed in most plans, but still accepted in one in which it is rare.
@@ -362,6 +418,26 @@ class _FailureTracker:
         else:
             self.state = NOT_RUN
         return SessionStatus(self.state, 0)
+
+    def _choose_state(self, stats: FailureStats, *, has_returned: bool) -> str:
+        """Return the state after a session in which the failure occurred."""
+        if has_returned:
+            return ONGOING if self.state in (REGRESSED, ONGOING) else REGRESSED
+        if stats.is_for_review:
+            return FOR_REVIEW
+        if stats.accepted_reason:
+            return ACCEPTED
+        if self.state in TOLERATED_STATES:
+            return NEW
+        return {"": NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
+
+
+def _find_origin(tracker: _FailureTracker, tallies: Sequence[RunTally]) -> FailureOrigin | None:
+    if tracker.onset is None:
+        return None
+    earlier = takewhile(lambda session: session is not tracker.onset, tallies)
+    builds = [build for session in earlier for build in session.builds]
+    return find_origin(tracker.signature, tracker.fix.failed, builds, tracker.onset.builds)
 
 
 def _has_returned_in(session: RunTally, entry: AcceptanceStatus) -> bool:
@@ -400,6 +476,8 @@ def _build_failure_group(
     run_dir = run_dirs.get(example.directory)
     plot = find_first_plot(run_dir) if run_dir else None
     sentences = _explain_state(tracker, tallies, first_seen, runs)
+    if sightings[-1].acceptance_note and tracker.state in (*ACTIVE_STATES, ACCEPTED):
+        sentences.append(sanitize_line(sightings[-1].acceptance_note))
     reason = "" if sightings[-1].is_for_review else sightings[-1].accepted_reason
     if reason and tracker.state in (ACCEPTED, NOT_SEEN, NOT_RUN):
         sentences.append(f"Accepted: {sanitize_line(reason)}")
@@ -420,6 +498,9 @@ def _build_failure_group(
         failure_report=_existing_file(run_dir, FAILURE_REPORT_FILE),
         link=record.link,
         remedy=strip_control_chars(example.remedy),
+        former_signatures=tuple(record.former_signatures),
+        origin=_find_origin(tracker, tallies),
+        differs_from_acceptance=sightings[-1].differs_from_acceptance,
     )
 
 
@@ -439,7 +520,9 @@ def _explain_state(
     session = tallies[-1]
     stats = sightings[-1]
     retried = session.retried.get(tracker.signature, [])
-    if tracker.state in TOLERATED_STATES:
+    if tracker.state in TOLERATED_STATES or (
+        tracker.state == NEW and stats.differs_from_acceptance
+    ):
         return [f"Seen in {pluralize(stats.runs, 'run')}."]
     is_fixed = bool(retried) and all(exit_code == EXIT_OK for exit_code in retried)
 
@@ -549,6 +632,7 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
     codes = (EXIT_OK, EXIT_FAILED, EXIT_UNKNOWN, EXIT_ERROR)
     passed, failed, unknown, errored = (tally.exit_codes.get(code, 0) for code in codes)
     runs = sum(tally.exit_codes.values())
+    commits = dict.fromkeys(shorten_hash(one.build.commit) for one in tally.builds)
     return SessionSummary(
         tally.started,
         tally.ended,
@@ -561,6 +645,7 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
         tally.plan_exit_codes,
         tally.session_id,
         _count_tolerated_runs(tally),
+        tuple(filter(None, commits)),
     )
 
 

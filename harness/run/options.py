@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
@@ -13,6 +13,7 @@ from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver import DriverConfigHook, StatusCallback
+from weaklink.harness.results.circumstances import Occurrences
 from weaklink.harness.results.run_result import RunResult
 
 
@@ -62,6 +63,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         known_failures: Signatures of failures that were already reported. Such a run gets no
             report, and may be discarded if it is accepted or its seed reproduces it.
         accepted_failures: The user's reason for each signature that does not fail a search.
+        wanted_examples: What was seen of some accepted signatures. A run that shows one in other
+            circumstances is saved, even if the failure is known.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
             report whether the failure reproduced.
         is_cancelable: Whether an interrupt discards the run, without a note.
@@ -83,6 +86,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     findings_only: bool = False
     known_failures: Collection[str] = ()
     accepted_failures: Mapping[str, str] = {}
+    wanted_examples: Mapping[str, Sequence[Occurrences]] = {}
     replay_failure: bool = False
     is_cancelable: bool = False
     command: str = ""

@@ -10,13 +10,21 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness import report
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.file_ownership import check_report_files
-from weaklink.harness.results.run_directory import load_saved_plan, require_readable_format
+from weaklink.harness.results.run_directory import (
+    RESULTS_FILE,
+    load_saved_plan,
+    require_readable_format,
+    serialize_result,
+    write_json,
+)
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.recording_hint import find_recording_hint, is_safe_to_simulate
 
 
@@ -46,6 +54,24 @@ def rewrite_report(run_dir: Path, at: Nanos | None = None) -> list[str]:
     run = replace(run, notes=(*run.notes, *recording_notes), recording_hint=hint)
     notes = [*recording_notes, *report.write_report(run)]
     return list(dict.fromkeys((*run.warnings, *map(str, notes))))
+
+
+def revoke_acceptance(result: RunResult) -> RunResult:
+    """Return an accepted run as a failure that is not accepted, and update its saved files."""
+    checks = {name: replace(check, accepted_reason="") for name, check in result.results.items()}
+    revoked = replace(result, results=checks, accepted_reason="")
+    run_dir = result.directory
+    if run_dir is None:
+        return revoked
+    try:
+        write_json(run_dir / RESULTS_FILE, serialize_result(revoked))
+        run = recheck_run(run_dir)
+        if run.results:  # Otherwise the page needs the user's checkers, and would lose its proof.
+            hint = find_recording_hint(run_dir, run.plan, run.system.driver)
+            report.write_report(replace(run, command=result.reproduce, recording_hint=hint))
+    except Exception as error:  # As with a run's first report, this must not change the verdict.
+        log_warning(f"{run_dir}: its files still call the failure accepted: {error}")
+    return revoked
 
 
 def can_add_recording(run_dir: Path) -> bool:

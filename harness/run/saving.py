@@ -24,6 +24,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import choose_watched_focus
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.circumstances import is_listed
 from weaklink.harness.results.job_status import stamp_run
 from weaklink.harness.results.repro_command import format_report_command
 from weaklink.harness.results.run_directory import (
@@ -127,8 +128,16 @@ class RunSaver:
     def _is_known(self, result: RunResult) -> bool:
         if result.accepted_reason:
             signatures = list_violation_signatures(self._plan, result.results)
-            return signatures.issubset(self._options.known_failures)
+            is_known = signatures.issubset(self._options.known_failures)
+            return is_known and not self._is_wanted_example(result)
         return result.signature in self._options.known_failures
+
+    def _is_wanted_example(self, result: RunResult) -> bool:
+        wanted = self._options.wanted_examples
+        return any(
+            signature in wanted and not is_listed(circumstances, wanted[signature])
+            for signature, circumstances in result.circumstances.items()
+        )
 
     def _is_kept_for_logs(self, result: RunResult) -> bool:
         keeps_live_logs = self._options.retention is Retention.FAILURES_AND_LIVE_LOGS

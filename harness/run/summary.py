@@ -20,6 +20,7 @@ from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.accepted_failures import format_signature, mark_accepted_checks
 from weaklink.harness.check.check_suite import note_omissions
+from weaklink.harness.check.failure_circumstances import find_circumstances
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_performance import measure_run, warn_about_basis
 from weaklink.harness.check.trigger_hits import find_trigger_hits
@@ -116,6 +117,7 @@ def build_run_result(
         recovery_times=recovery_times,
         episodes=count_episodes(find_episodes(history)),
         nearby_faults=describe_faults_near_violation(history, check_results, outcomes),
+        circumstances=find_circumstances(plan, history, check_results, outcomes),
         trigger_hits=find_trigger_hits(plan, history, faults, system),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=replace(evidence, performance=measure_run(run)),

@@ -13,7 +13,8 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
 from weaklink.harness.plan.migration import migrate_cell
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
-from weaklink.harness.results.campaign_stats import group_into_sessions, load_tallies
+from weaklink.harness.results.campaign_stats import PlanFileTally, group_into_sessions, load_tallies
+from weaklink.harness.results.former_signatures import as_program_signature
 from weaklink.harness.results.run_directory import read_file_format
 from weaklink.harness.search.accepted_file import (
     CampaignFailure,
@@ -38,13 +39,15 @@ class LastCampaign(Struct, frozen=True):
     """What the last campaign of a plan has found.
 
     Attributes:
-        found: The failures that were not accepted.
+        found: The failures that were not accepted, each with the runs of its plan.
         obsolete: The reason of each accepted failure that no longer occurs.
+        listed: The failures that had an entry, by the signatures that their runs have now.
     """
 
     ended: datetime
-    found: Collection[CellFailure]
+    found: Mapping[CellFailure, PlanFileTally]
     obsolete: Mapping[CellFailure, str]
+    listed: Collection[CellFailure]
 
 
 def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | None:
@@ -60,14 +63,18 @@ def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | Non
     session = group_into_sessions(tallies.values(), [])[-1]
     all_sessions = group_into_sessions(all_tallies.values(), [])
     version = max(map(read_file_format, tallies))
-    found = []
+    found = {}
+    listed = []
     obsolete = {}
     for scope in select_scopes(plan_file, session.unaccepted):
         cell = migrate_cell(scope.cell, plan_file, version)
-        found += [CellFailure(signature, cell) for signature in session.unaccepted[scope.key]]
+        runs = session.plan_files.get(scope.key, PlanFileTally())
+        for signature in session.unaccepted[scope.key]:
+            found[CellFailure(signature, cell)] = runs
+        listed += [CellFailure(signature, cell) for signature in runs.reasons]
         for signature, reason in find_obsolete_reasons(all_sessions, scope.key).items():
             obsolete[CellFailure(signature, scope.cell)] = reason
-    return LastCampaign(session.ended, found, obsolete)
+    return LastCampaign(session.ended, found, obsolete, listed)
 
 
 def accept_campaign_failures(
@@ -86,26 +93,28 @@ def accept_campaign_failures(
             f"{results_dir} has no chaos or fuzz results for {plan_file}: run the search first, or "
             "pass its --results-dir"
         )
-    return _update_file(plan_file, campaign.found, campaign.obsolete, (reason or "").strip(), texts)
+    return _update_file(plan_file, campaign, (reason or "").strip(), texts)
 
 
 def _update_file(
     plan_file: Path,
-    found: Collection[CellFailure],
-    obsolete: Mapping[CellFailure, str],
+    campaign: LastCampaign,
     reason: str,
     texts: Sequence[str],
 ) -> AcceptanceUpdate:
-    """Add the failures in `found` that contain one of the `texts`, or all if there are none.
+    """Add the campaign's failures that contain one of the `texts`, or all if there are none.
 
-    The entries whose failure and reason are in `obsolete` are removed.
+    They replace the entries that did not cover them. Obsolete entries are removed.
     """
     path = get_accepted_path(plan_file)
     accepted = load_accepted(path, plan_file)
-    entries = accepted.campaign_failures
+    found = campaign.found
+    obsolete = campaign.obsolete
+    entries = [_migrate_entry(entry, campaign.listed) for entry in accepted.campaign_failures]
     removed = [entry for entry in entries if obsolete.get(entry.failure) == entry.reason]
     kept = [entry for entry in entries if entry not in removed]
-    new = sorted(set(found) - {entry.failure for entry in kept})
+    covered = {entry.failure for entry in kept if not _is_outdated(entry, found.get(entry.failure))}
+    new = sorted(found.keys() - covered)
     for text in texts:
         if not any(text in str(failure) for failure in found):
             raise UserError(
@@ -125,14 +134,42 @@ def _update_file(
             f"reason:{_format_list(returned)}"
         )
 
+    replaced = {entry.failure: entry for entry in kept if entry.failure in selected}
     added = [
-        CampaignFailure(signature=failure.signature, cell=failure.cell, reason=reason)
+        _create_entry(failure, reason, found[failure], replaced.get(failure))
         for failure in selected
     ]
+    kept = [entry for entry in kept if entry.failure not in replaced]
     if added or removed:
         save_accepted(path, replace(accepted, campaign_failures=(*kept, *added)))
     remaining = [str(failure) for failure in new if failure not in selected]
     return AcceptanceUpdate(path, added, removed, remaining)
+
+
+def _migrate_entry(entry: CampaignFailure, listed: Collection[CellFailure]) -> CampaignFailure:
+    """Remove a program's file name from an entry's signature, if the campaign has done so."""
+    migrated = replace(entry, signature=as_program_signature(entry.signature))
+    return migrated if migrated.failure in listed and entry.failure not in listed else entry
+
+
+def _is_outdated(entry: CampaignFailure, runs: PlanFileTally | None) -> bool:
+    """Return whether an entry did not cover some `runs`, rather than being written after them."""
+    if runs is None or not entry.seen or entry.signature not in runs.reasons:
+        return False
+    return any(seen not in entry.seen for seen in runs.list_occurrences(entry.signature))
+
+
+def _create_entry(
+    failure: CellFailure, reason: str, runs: PlanFileTally, previous: CampaignFailure | None
+) -> CampaignFailure:
+    """Record what was seen of a failure. `previous` has the configurations that did not run."""
+    entry = CampaignFailure(signature=failure.signature, cell=failure.cell, reason=reason)
+    if runs.failed.get(failure.signature) and failure.signature not in runs.occurrences:
+        return entry  # This is an unknown verdict beside a violation, or the results are older.
+    seen = {one.configuration: one for one in previous.seen} if previous else {}
+    seen |= {one.configuration: one for one in runs.list_occurrences(failure.signature)}
+    build = runs.build
+    return replace(entry, commit=build.commit, digest=build.digest, seen=tuple(seen.values()))
 
 
 def _format_list(failures: Sequence[CellFailure]) -> str:

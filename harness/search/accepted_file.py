@@ -21,6 +21,7 @@ from weaklink.harness.base.options import (
     dump_options,
 )
 from weaklink.harness.base.safe_paths import relative_to_cwd
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.plan.lookup import USER_PLANS_DIR, list_bundled_roots
 from weaklink.harness.plan.matrix_labels import format_cell
@@ -35,6 +36,8 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
 from weaklink.harness.results.atomic_files import write_atomic
+from weaklink.harness.results.circumstances import Occurrences
+from weaklink.harness.results.program_build import ProgramBuild
 
 _CELL_SEPARATOR = " for the cell "
 _HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
@@ -86,11 +89,29 @@ class CellFailure(Struct, frozen=True, order=True):
 
 
 class CampaignFailure(Options):
-    """A failure of a plan's runs that does not fail `chaos` or `fuzz`."""
+    """A failure of a plan's runs that does not fail `chaos` or `fuzz`.
+
+    Attributes:
+        signature: Its signature.
+        reason: Why it is acceptable.
+        cell: The cell of the plan's matrix, if it has one.
+        commit: The commit in which it was accepted.
+        digest: The digest of those programs.
+        seen: How often it occurred then, and in which circumstances. Without that, the entry covers
+            every failure with its signature.
+    """
 
     signature: Annotated[str, Meta(min_length=1)]
     reason: Reason
     cell: str = ""
+    commit: str = ""
+    digest: str = ""
+    seen: tuple[Occurrences, ...] = ()
+
+    @property
+    def build(self) -> ProgramBuild:
+        """The build in which the failure was accepted."""
+        return ProgramBuild(self.commit, self.digest)
 
     @property
     def failure(self) -> CellFailure:
@@ -98,7 +119,11 @@ class CampaignFailure(Options):
         return CellFailure(self.signature, self.cell)
 
     def __str__(self) -> str:
-        return str(self.failure)
+        if not self.seen:
+            return str(self.failure)
+        failed = sum(occurrences.failed for occurrences in self.seen)
+        runs = pluralize(sum(occurrences.runs for occurrences in self.seen), "run")
+        return f"{self.failure}, as seen in {failed:,} of {runs}"
 
 
 class AcceptedFile(Options):
@@ -106,10 +131,10 @@ class AcceptedFile(Options):
 
     campaign_failures: tuple[CampaignFailure, ...] = ()
 
-    def select_reasons(self, cell: str = "") -> dict[str, str]:
-        """Return the reason for each signature that `chaos` and `fuzz` accept in a cell."""
+    def select_entries(self, cell: str = "") -> dict[str, CampaignFailure]:
+        """Return the entries that apply to a cell, by signature."""
         entries = (entry for entry in self.campaign_failures if entry.cell in (cell, EVERY_CELL))
-        return {entry.signature: entry.reason for entry in entries}
+        return {entry.signature: entry for entry in entries}
 
 
 # The subclasses with which other searches keep their own keys in the same file.

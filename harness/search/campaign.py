@@ -6,7 +6,7 @@ import math
 import secrets
 import sys
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime, timedelta
@@ -24,19 +24,16 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN,
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.base.text import join_truncated
-from weaklink.harness.check.accepted_failures import (
-    list_all_signatures,
-    list_new_signatures,
-    list_violation_signatures,
-)
+from weaklink.harness.build.describe.plan_info import find_program_names
+from weaklink.harness.check.accepted_failures import list_new_signatures, list_violation_signatures
 from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import write_reports
 from weaklink.harness.results import campaign_stats, failure_db
-from weaklink.harness.results.acceptance_history import find_obsolete_reasons
 from weaklink.harness.results.campaign_stats import PlanFileTally, is_deterministic
+from weaklink.harness.results.circumstances import Occurrences
 from weaklink.harness.results.job_status import record_unsaved_results, stamp_workflow_run
 from weaklink.harness.results.repro_command import executable_name, format_repro_command
 from weaklink.harness.results.run_directory import (
@@ -49,13 +46,10 @@ from weaklink.harness.results.run_directory import (
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import TriageReport, load_triage
 from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.saved_report import revoke_acceptance
 from weaklink.harness.run.timeout import run_timeout
-from weaklink.harness.search.accepted_file import (
-    AcceptanceScope,
-    get_acceptance_scope,
-    get_accepted_path,
-    load_accepted,
-)
+from weaklink.harness.search.accepted_file import AcceptanceScope, get_acceptance_scope
+from weaklink.harness.search.campaign_acceptances import AcceptanceComparison, CampaignAcceptances
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
     RandomizedSettings,
@@ -139,6 +133,7 @@ class RunTask(Struct, frozen=True):
         is_screening: As in `PlannedRun`, like `is_cancelable`, `scope`, `replays_failure` and
             `restarts_clock`.
         accepted_failures: The reason for each signature that is accepted for `scope`.
+        wanted_examples: As in `RunOptions`.
         started: The time after which the run's directory is named, if `command` refers to it.
     """
 
@@ -151,6 +146,7 @@ class RunTask(Struct, frozen=True):
     is_cancelable: bool = False
     scope: AcceptanceScope | None = None
     accepted_failures: Mapping[str, str] = {}
+    wanted_examples: Mapping[str, Sequence[Occurrences]] = {}
     replays_failure: bool = True
     restarts_clock: bool = False
     started: datetime | None = None
@@ -184,8 +180,10 @@ class Campaign(Generic[R]):
     """
 
     def __init__(self, source: CaseSource[R], options: CampaignOptions) -> None:
-        tallies = campaign_stats.load_tallies(options.overrides.results_dir)
-        self._earlier_sessions = campaign_stats.group_into_sessions(tallies.values(), [])
+        program_names = find_program_names(source.plans)
+        tallies = campaign_stats.load_tallies(options.overrides.results_dir, program_names)
+        earlier_sessions = campaign_stats.group_into_sessions(tallies.values(), [])
+        self._acceptances = CampaignAcceptances(earlier_sessions)
         self._source = source
         self._options = options
         self._results_dir = options.overrides.results_dir
@@ -199,15 +197,15 @@ class Campaign(Generic[R]):
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
         self._accepted_runs: dict[str, list[RunResult]] = {}  # Keyed by signature.
         self._saved_accepted: dict[AcceptanceScope | None, set[str]] = {}  # Holds signatures.
-        self._entries_by_scope: dict[AcceptanceScope, PlanFileTally] = {}  # They count no runs.
         self._failed_plan_files: set[Path] = set()
         self._episodes = EpisodeTally()
         self._episode_rate: EpisodeRate | None = None  # As of the end of the latest run.
         for plan in source.plans:  # Report an invalid file before the first run.
-            self._load_accepted_failures(get_acceptance_scope(plan))
+            self._acceptances.load_reasons(get_acceptance_scope(plan), plan)
 
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
         self._stats.session_id = campaign_stats.get_session_id()
+        self._stats.program_names = program_names
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
         self._has_unsaved_stats = False
@@ -231,6 +229,7 @@ class Campaign(Generic[R]):
             raise
         finally:
             events = self._recover_interrupted_runs()
+            self._review_accepted_runs()
             plans = join_truncated(dict.fromkeys(plan.name for plan in self._source.plans))
             name = f"{plans} {self._options.executor.shard}".strip()
             if gaps := self._source.list_gaps():
@@ -347,7 +346,7 @@ class Campaign(Generic[R]):
         accepted_examples = []
         if source.overrides.seed is None and self._options.max_time:
             for example in load_examples(self._results_dir, source.plans):
-                if example.signature in self._load_accepted_failures(example.scope):
+                if example.signature in self._acceptances.load_reasons(example.scope, example.plan):
                     accepted_examples.append(example)
                 else:
                     unaccepted_examples.append(example)
@@ -406,31 +405,12 @@ class Campaign(Generic[R]):
         failure.needs_shrinking = False
         failure.was_shrinking_tried = True
         self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
-        accepted = self._load_accepted_failures(failure.scope)
+        accepted = self._acceptances.load_reasons(failure.scope, failure.plan)
         return ShrinkTask(failed.signature, failed.directory, time_limit, accepted)
-
-    def _load_accepted_failures(self, scope: AcceptanceScope | None) -> Mapping[str, str]:
-        """Return the reason for each signature that is accepted in a scope."""
-        if scope is None:
-            return {}
-        entries = self._load_entries(scope)
-        return dict(entries.reasons.items() - entries.obsolete.items())
-
-    def _load_entries(self, scope: AcceptanceScope) -> PlanFileTally:
-        """Return the accepted failures of a scope, and which are obsolete."""
-        if scope not in self._entries_by_scope:
-            accepted = load_accepted(get_accepted_path(scope.plan_file), scope.plan_file)
-            reasons = accepted.select_reasons(scope.cell)
-            entries = PlanFileTally(reasons)
-            if reasons:
-                earlier = find_obsolete_reasons(self._earlier_sessions, scope.key)
-                entries.obsolete = dict(reasons.items() & earlier.items())
-            self._entries_by_scope[scope] = entries
-        return self._entries_by_scope[scope]
 
     def _list_known_signatures(self, plan: Plan, scope: AcceptanceScope | None) -> set[str]:
         """Return the failures that need no further example from a plan."""
-        accepted = self._load_accepted_failures(scope)
+        accepted = self._acceptances.load_reasons(scope, plan)
         known = (self._failures.keys() - accepted.keys()) | self._saved_accepted.get(scope, set())
         if plan.driver.is_deterministic:  # A deterministic example replaces a live one.
             known -= {
@@ -459,7 +439,8 @@ class Campaign(Generic[R]):
             replays_failure=run.replays_failure,
             restarts_clock=run.restarts_clock,
             scope=run.scope,
-            accepted_failures=self._load_accepted_failures(run.scope),
+            accepted_failures=self._acceptances.load_reasons(run.scope, run.plan),
+            wanted_examples=self._acceptances.list_wanted_examples(run.scope, run.plan),
             started=started,
         )
         self._in_flight[command] = task
@@ -551,15 +532,45 @@ class Campaign(Generic[R]):
         """Save the evidence on whether the accepted failures of a run's plan still occur."""
         if task.scope is None:
             return
-        counts = {}
-        if not task.retried_signature and self._options.max_time:  # A repetition is no new sample.
-            counts[campaign_stats.describe_configuration(outcome)] = 1
-        run = replace(
-            self._load_entries(task.scope),
-            passed=counts if outcome.exit_code == EXIT_OK else {},
-            failed=dict.fromkeys(list_all_signatures(task.plan, outcome.results), counts),
-        )
+        is_sample = not task.retried_signature and bool(self._options.max_time)
+        run = self._acceptances.record_run(task.scope, task.plan, outcome, is_sample=is_sample)
         self._stats.plan_files.setdefault(task.scope.key, PlanFileTally()).add(run)
+
+    def _review_accepted_runs(self) -> None:
+        """Turn the accepted runs of a failure that has clearly changed into failed runs."""
+        comparisons = list(self._acceptances.compare(self._stats.plan_files))
+        for comparison in sorted(comparisons, key=lambda comparison: comparison.is_changed):
+            for run in comparison.runs:
+                self._stats.failures[run.result.signature].acceptance_note = comparison.note
+            if comparison.is_changed:
+                self._stats.unaccepted[comparison.scope.key].add(comparison.signature)
+                self._failed_plan_files.add(comparison.scope.plan_file)
+                self._revoke_acceptance(comparison)
+
+    def _revoke_acceptance(self, comparison: AcceptanceComparison) -> None:
+        positions = {_identify_run(run): index for index, run in enumerate(self._outcomes)}
+        for run in comparison.runs:
+            position = positions[_identify_run(run.result)]
+            if not self._outcomes[position].accepted_reason:  # It has two changed failures.
+                continue
+            outcome = revoke_acceptance(run.result)
+            self._outcomes[position] = replace(outcome, assertion_coverage={})
+            self._accepted_runs[outcome.signature].remove(run.result)
+            if not self._accepted_runs[outcome.signature]:
+                del self._accepted_runs[outcome.signature]
+
+            stats = self._stats.failures[outcome.signature]
+            stats.accepted_plans = dict(Counter(stats.accepted_plans) - Counter([outcome.plan]))
+            stats.accepted_reason = ""
+            stats.differs_from_acceptance = True
+            if outcome.signature not in self._failures:
+                self._failures[outcome.signature] = FailedRuns(
+                    run.plan, [], needs_shrinking=bool(outcome.directory), scope=comparison.scope
+                )
+                stats.summary = outcome.summary
+                stats.reproduce = outcome.reproduce
+                stats.directory = self._register_run_dir(outcome.directory)
+            self._failures[outcome.signature].runs.append(outcome)
 
     def _report_progress(self) -> Iterator[CampaignProgress]:
         if time.monotonic() - self._last_progress > PROGRESS_INTERVAL_S:
@@ -674,6 +685,10 @@ class Campaign(Generic[R]):
         }
 
 
+def _identify_run(run: RunResult) -> tuple[str, int, str]:
+    return run.started, run.seed, run.reproduce
+
+
 def _execute_task(
     results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
 ) -> RunResult | ShrinkResult | None:
@@ -692,6 +707,7 @@ def _execute_task(
             retention=Retention.NONE if task.is_screening else retention,
             known_failures=task.known_signatures,
             accepted_failures=task.accepted_failures,
+            wanted_examples=task.wanted_examples,
             replay_failure=task.replays_failure,
             is_cancelable=task.is_cancelable,
             on_status=EpisodeReporter().update if reports_episodes else None,

@@ -14,6 +14,7 @@ from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.describe.plan_info import find_program_names
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import (
     change_settings,
@@ -74,7 +75,7 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
 
     Only those that test the same system and guarantees as `plans` are included.
     """
-    records = failure_db.load_failures(results_dir).items()
+    records = failure_db.load_failures(results_dir, find_program_names(plans)).items()
     for signature, failure in sorted(records, key=lambda item: item[1].last, reverse=True):
         if failure.system in {effective_system(plan).name for plan in plans}:
             for example in failure.examples:
@@ -193,7 +194,8 @@ def save_failures(
     """
     try:
         results_dir.mkdir(parents=True, exist_ok=True)
-        with failure_db.edit_failures(results_dir) as records:
+        program_names = find_program_names(failure.plan for failure in failures.values())
+        with failure_db.edit_failures(results_dir, program_names) as records:
             for signature, failed_runs in failures.items():
                 records[signature] = _updated_record(
                     failed_runs,
@@ -225,6 +227,7 @@ def _updated_record(
         record.first = previous.first or record.first
         record.count = previous.count + new_count
         record.link = previous.link
+        record.former_signatures = previous.former_signatures
         examples = [
             example for example in previous.examples if (results_dir / example.plan).is_file()
         ]

@@ -197,6 +197,8 @@ def _format_failure_groups(
             continue
 
         fields = {"History": group.explanation, "Issue": group.link}
+        if group.origin and group.origin.last_passed:
+            fields["Builds"] = str(group.origin)
         if failed_runs and failed_runs.shrink_result:
             fields["Shrunk"] = failed_runs.shrink_result.summary
         elif failed_runs and (failed_runs.needs_shrinking or failed_runs.was_shrinking_tried):

@@ -80,7 +80,7 @@ _CSS_CLASS_BY_OUTCOME = {  # The worst outcome of a run comes first.
     EXIT_DESCRIPTIONS[EXIT_OK]: "good",
 }
 _STATE_DESCRIPTIONS = {
-    NEW: "First seen in the latest session.",
+    NEW: "First seen in the latest session, or no longer accepted.",
     REGRESSED: "These failures were resolved, but occurred again in the latest session.",
     ONGOING: "Seen in earlier sessions and in the latest one.",
     FOR_REVIEW: "Seen in the latest session. These show no harm, so they do not fail the search.",

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.base.text import pluralize
+from weaklink.harness.base.text import join_truncated, pluralize
 from weaklink.harness.report.page.index_page import format_triage_title
 from weaklink.harness.report.text import failure_report
 from weaklink.harness.report.text.evidence import describe_gap_counts
@@ -28,6 +28,7 @@ from weaklink.harness.results.triage import (
     REGRESSED,
     TOLERATED_STATES,
     FailureGroup,
+    SessionSummary,
     TriageReport,
     format_day_and_time,
 )
@@ -113,7 +114,7 @@ def format_job_summary(
         parts += [heading, "\n".join(lines)]
 
     rows = [
-        f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} "
+        f"| {_name_session(session)} | {session.runs:,} | {session.passed:,} "
         f"| {session.failed:,} | {session.unknown:,} | {session.errored:,} |"
         for session in triage.sessions[::-1][:MAX_SESSIONS]
     ]
@@ -129,11 +130,17 @@ def format_job_summary(
     return "\n\n".join(parts) + "\n"
 
 
+def _name_session(session: SessionSummary) -> str:
+    time = format_day_and_time(session.start_time)
+    return f"{time} ({join_truncated(session.commits)})" if session.commits else time
+
+
 def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
     """Return the Markdown blocks that describe one group of failures in a job summary."""
     parts = [
         f"### {group.state.capitalize()}: {escape_markdown(group.summary)}",
         escape_markdown(group.explanation) + _format_issue_link(group, " [Issue]({})"),
+        *_format_origin(group, links),
         *([format_code_block(group.remedy)] if group.remedy else []),
         *_format_image(group, links),
         *([format_code_block(group.reproduce, "sh")] if group.reproduce else []),
@@ -152,6 +159,17 @@ def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
             "</details>",
         ]
     return parts
+
+
+def _format_origin(group: FailureGroup, links: GitHubLinks) -> list[str]:
+    """Return the paragraph on the builds between which a failure began, or [] if there is none."""
+    if group.origin is None:
+        return []
+    text = escape_markdown(str(group.origin))
+    if links.repository_url and (commits := group.origin.commit_range):
+        good, bad = commits
+        text += f" [Changes between them]({links.repository_url}/compare/{good}...{bad})"
+    return [text]
 
 
 def _format_issue_link(group: FailureGroup, template: str) -> str:
@@ -222,9 +240,8 @@ def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
     previous_issue = _format_issue_link(group, " It was [reported before]({}).")
     explanation = escape_markdown(group.explanation)
     intro = f"{reporter} found this.{artifact_note} {explanation}{previous_issue}"
-    body = "\n\n".join(
-        [format_issue_marker(group.signature), intro, *_format_image(group, links), details]
-    )
+    parts = [intro, *_format_origin(group, links), *_format_image(group, links), details]
+    body = "\n\n".join([format_issue_marker(group.signature), *parts])
     return IssueDraft(group.summary[:MAX_TITLE_CHARS], body[:MAX_BODY_CHARS])
 
 

@@ -199,7 +199,9 @@ def test_signatures_are_selected_from_all_shards_of_the_last_campaign(
     assert main(["accept", "a.yaml", "--signature", "fixed", "--reason", "0"]) == 254
     assert main(["accept", "a.yaml", "--signature", "lost", "--reason", "1"]) == 0
     assert main(["accept", "a.yaml", "--reason", "2"]) == 0
-    reasons = load_accepted(ACCEPTED_FILE).select_reasons()
+    reasons = {
+        entry.signature: entry.reason for entry in load_accepted(ACCEPTED_FILE).campaign_failures
+    }
     assert reasons == {"toy: data: lost": "1", "toy: data: stale": "2"}
 
 
@@ -314,7 +316,7 @@ def test_accept_removes_only_the_obsolete_entry(checks: dict[str, CheckResult]) 
     del checks["data"]
     assert run_night().passed
     assert main(["accept", "a.yaml"]) == 0
-    assert list(load_accepted(ACCEPTED_FILE).select_reasons()) == ["toy: data: rare"]
+    assert list(load_accepted(ACCEPTED_FILE).select_entries()) == ["toy: data: rare"]
 
 
 def test_rare_failure_stays_accepted_after_a_quiet_night(checks: dict[str, CheckResult]) -> None:
@@ -382,3 +384,83 @@ def test_cells_of_a_whole_matrix_are_accepted_and_resolved_separately(
     assert [entry.cell for entry in load_accepted(ACCEPTED_FILE).campaign_failures] == [
         "size=large"
     ]
+
+
+def violate_at(node: str) -> CheckResult:
+    finding = Finding("old", "the old bug", details={"time_ns": 0, "node": node})
+    return CheckResult(Verdict.INVALID, finding.message, findings=(finding,))
+
+
+@pytest.fixture
+def accepted_at_cache(checks: dict[str, CheckResult], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Accept a failure that occurs in every run, at a node of the service `cache`."""
+    monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
+    checks["data"] = violate_at("cache1")
+    assert len(run_night().runs) > 3
+    assert main(["accept", "a.yaml", "--reason", "Issue 7"]) == 0
+
+
+@pytest.mark.usefixtures("accepted_at_cache")
+def test_same_symptom_in_other_circumstances_is_new_until_it_is_accepted_again(
+    checks: dict[str, CheckResult],
+) -> None:
+    assert run_night().passed
+    checks["data"] = violate_at("db1")
+    command = ["chaos", "a.yaml", "--max-time=3s", "--jobs=1", "--junit-xml=junit.xml"]
+    for state in ("new", "ongoing"):
+        assert main(command) == 1
+        (group,) = load_triage(Path("results")).groups
+        assert (group.state, group.differs_from_acceptance) == (state, True)
+    assert xml.parse("junit.xml").find(".//skipped") is None
+    assert group.run_dir
+    assert not json.loads((group.run_dir / "results.json").read_text())["accepted_reason"]
+
+    for _ in range(2):  # The second time, nothing is new.
+        assert main(["accept", "a.yaml", "--reason", "Issue 8"]) == 0
+        (entry,) = load_accepted(ACCEPTED_FILE).campaign_failures
+        assert (entry.reason, list(entry.seen[0].nodes)) == ("Issue 8", ["at a node of db"])
+    assert main(["accept", "a.yaml"]) == 0
+    assert run_night().passed
+    assert list_states() == ["accepted"]
+
+
+@pytest.mark.usefixtures("accepted_at_cache")
+def test_one_run_in_other_circumstances_is_saved_but_stays_accepted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    nodes = iter(["cache1", "cache1", "db1"])
+    monkeypatch.setattr(
+        "weaklink.harness.check.run_checks._driver_check_results",
+        lambda *_: {"data": violate_at(next(nodes, "cache1"))},
+    )
+    result = run_night()
+    assert result.passed and result.triage
+    assert [index for index, run in enumerate(result.runs) if run.directory] == [0, 2]
+    assert "at a node of db" in result.triage.groups[0].explanation
+
+
+@pytest.mark.usefixtures("accepted_at_cache")
+def test_entry_without_circumstances_covers_every_failure_with_its_signature(
+    checks: dict[str, CheckResult],
+) -> None:
+    ACCEPTED_FILE.write_text("campaign_failures: [{signature: 'toy: data: old', reason: Old}]")
+    checks["data"] = violate_at("db1")
+    assert run_night().passed
+
+
+def test_reports_name_the_commits_between_which_a_failure_began(
+    checks: dict[str, CheckResult], monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
+    monkeypatch.setenv("GIT_CEILING_DIRECTORIES", str(Path.cwd().parent))
+    monkeypatch.setenv("GITHUB_REPOSITORY", "team/store")
+    bug = checks.pop("data")
+    for commit in "abcd":
+        monkeypatch.setenv("GITHUB_SHA", commit * 40)
+        if commit == "c":
+            checks["data"] = bug
+        run_night()
+    assert "git log bbbbbbbbb..ccccccccc" in Path("results/index.html").read_text()
+    capsys.readouterr()
+    main(["github"])
+    assert "team/store/compare/bbbbbbbbb...ccccccccc" in capsys.readouterr().out

@@ -119,7 +119,7 @@ def test_accepted_failure_of_a_matrix_applies_to_every_cell() -> None:
 
     def list_accepted(text: str, plan: str = "matrix.yaml") -> list[str]:
         path.write_text(text)
-        return list(load_accepted(path, Path(plan)).select_reasons("nodes=3"))
+        return list(load_accepted(path, Path(plan)).select_entries("nodes=3"))
 
     assert not list_accepted(entries)
     assert not list_accepted(f"{header}\n{entries}\n{FORMAT_LINE}")
@@ -133,7 +133,7 @@ def test_accepted_failure_of_a_matrix_applies_to_every_cell() -> None:
 
 def test_failure_of_a_matrix_is_accepted_for_every_cell() -> None:
     assert main(["accept", "matrix.yaml", "--reason=known"]) == EXIT_OK
-    assert load_accepted(Path("matrix.accepted.yaml")).select_reasons("nodes=3")
+    assert load_accepted(Path("matrix.accepted.yaml")).select_entries("nodes=3")
 
 
 def test_results_are_merged() -> None:

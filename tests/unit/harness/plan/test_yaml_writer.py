@@ -61,4 +61,4 @@ def test_argument_that_is_not_utf_8_is_saved_as_text(tmp_path: Path) -> None:
     reason = b"caf\xe9".decode(errors="surrogateescape")
     entry = CampaignFailure(signature="s", reason=reason)
     save_accepted(path, AcceptedFile(campaign_failures=(entry,)))
-    assert load_accepted(path).select_reasons() == {"s": "caf\ufffd"}
+    assert load_accepted(path).select_entries()["s"].reason == "caf\ufffd"

@@ -1,0 +1,141 @@
+"""Find the circumstances of a run's violations: the faults of that time, and the node's role.
+
+Files of accepted failures store these phrases, so rewording one makes accepted failures look new.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from string import digits
+from typing import NamedTuple
+
+from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.findings import Finding
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.check.accepted_failures import format_signature
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.swimlanes import index_calls
+from weaklink.harness.results.circumstances import Circumstances
+from weaklink.harness.results.outcomes import CheckOutcome
+from weaklink.harness.results.signature import FailureSignature
+from weaklink.nemesis.recorded.episodes import find_episodes
+from weaklink.nemesis.recorded.intervals import (
+    LEADING_ROLES,
+    FaultInterval,
+    find_fault_intervals,
+    parse_role_report,
+)
+
+# A node is new in its role if it reported it this close to the failure. A program's role is polled,
+# so the report may come after the first requests that it served in that role.
+ROLE_CHANGE_MARGIN = 500 * MS
+
+
+class _Moment(NamedTuple):
+    """When a violation became visible, and at which node, if that is known.
+
+    `cause_time` is earlier for a lost write: it is that of the first fault after the write.
+    """
+
+    time: Nanos
+    cause_time: Nanos
+    node: NodeId
+
+
+def find_circumstances(
+    plan: Plan,
+    history: History,
+    results: Mapping[str, CheckResult],
+    outcomes: Mapping[str, CheckOutcome],
+) -> dict[str, Circumstances]:
+    """Return the circumstances of the first occurrence of each unexpected violation."""
+    found = {}
+    for check, outcome in outcomes.items():
+        if outcome.exit_code != EXIT_FAILED or outcome.verdict != Verdict.INVALID:
+            continue
+        first_moments: dict[FailureSignature, _Moment] = {}
+        for finding, moment in _list_moments(history, results[check], outcome):
+            signature = FailureSignature.from_finding(check, outcome.verdict, finding)
+            first_moments[signature] = min(moment, first_moments.get(signature, moment))
+        for signature, moment in first_moments.items():
+            found[format_signature(plan, signature)] = _describe_moment(history, moment)
+    return found
+
+
+def _list_moments(
+    history: History, result: CheckResult, outcome: CheckOutcome
+) -> Iterator[tuple[Finding, _Moment]]:
+    for anomaly in result.anomalies:
+        culprit = anomaly.proof.culprit
+        call = None if culprit is None else index_calls(history, [culprit]).get(culprit)
+        time = call.end_time if call else anomaly.window[1]
+        moment = _Moment(time, anomaly.next_fault_time or time, call.served_by if call else "")
+        yield anomaly.finding or outcome.findings[0], moment
+    if result.anomalies:
+        return
+    for finding in outcome.findings:
+        if isinstance(time_ns := finding.details.get("time_ns"), int):
+            yield finding, _Moment(time_ns, time_ns, str(finding.details.get("node", "")))
+
+
+def _describe_moment(history: History, moment: _Moment) -> Circumstances:
+    time = moment.cause_time
+    faults = [fault for fault in find_fault_intervals(history) if fault.onset <= time]
+    last_fault = max(faults, key=lambda fault: fault.onset, default=None)
+    is_targeted = last_fault is not None and moment.node in last_fault.nodes
+    node = _describe_node(history, moment, is_targeted=is_targeted)
+
+    episodes = [episode for episode in find_episodes(history) if episode.start <= time]
+    if not episodes:
+        return Circumstances(_describe_faults(faults, time), node)
+    scenario = re.sub(r"-\d+$", "", episodes[-1].header.name)  # `fuzz` numbers its episodes.
+    return Circumstances(f"in episode {scenario}", node)
+
+
+def _describe_faults(faults: Sequence[FaultInterval], time: Nanos) -> str:
+    """Name the kinds of fault that are active at `time`, and the last one if that is over."""
+    if not faults:
+        return "before any fault"
+    active = [fault for fault in faults if time <= fault.end or not fault.ended]
+    phrases = []
+    if active:
+        phrases.append("during " + " and ".join(sorted({fault.name for fault in active})))
+    last_fault = max(faults, key=lambda fault: fault.onset)
+    if last_fault not in active:
+        phrases.append(f"after {last_fault.name}")
+    return " ".join(phrases)
+
+
+def _describe_node(history: History, moment: _Moment, *, is_targeted: bool) -> str:
+    """Name a node by its role, its service, and whether the last fault was aimed at it."""
+    if not moment.node:
+        return ""
+    service = moment.node.rstrip(digits)
+    words = ["at a"]
+    if is_targeted:
+        words.append("targeted")
+    words.append(_find_role(history, moment.node, moment.time) or "node")
+    if service not in ("", "n"):
+        words.append(f"of {service}")
+    return " ".join(words)
+
+
+def _find_role(history: History, node: NodeId, time: Nanos) -> str:
+    """Return a node's role at `time`, such as "follower" or "new leader", or "" if it has none."""
+    role = ""
+    is_new = False
+    for op in history.observations("role"):
+        report = parse_role_report(op)
+        if report is None or op.node != node or report[0] == role:
+            continue
+        if op.time > time + ROLE_CHANGE_MARGIN:
+            break
+        is_leading = report[0] in LEADING_ROLES
+        if op.time <= time or (is_leading and role not in LEADING_ROLES):
+            is_new = bool(role) and is_leading and op.time >= time - ROLE_CHANGE_MARGIN
+            role = report[0]
+    return f"new {role}" if is_new else role

@@ -1,0 +1,226 @@
+"""Decide whether the runs with an accepted signature still look like what the user accepted.
+
+A signature names a symptom, which another bug may share. An acceptance therefore counts the
+circumstances of the failure, and each later campaign compares its own counts with those. Even an
+unchanged bug occurs in new circumstances now and then, so a difference counts only if chance does
+not explain it. docs/how-to/fuzzing.md#what-an-acceptance-covers has the rules.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Annotated, NamedTuple
+
+from msgspec import Meta, Struct, field
+from msgspec.structs import replace
+
+from weaklink.harness.base.options import OptionError, Options
+from weaklink.harness.base.text import join_truncated, pluralize
+from weaklink.harness.results.fix_tracker import compute_chance_of_absence
+
+# The chance that an unchanged bug misses all its accepted circumstances. It causes a false alarm
+# only if the bug also occurs in others in the same campaign, which is much rarer.
+MAX_CHANCE_OF_REPLACEMENT = 0.05
+# The chance that any of an unchanged bug's frequencies differs so much.
+MAX_CHANCE_OF_OTHER_FREQUENCY = 0.01
+# Thousands of runs would detect the small shifts that any change to a program causes.
+MIN_FREQUENCY_RATIO = 2
+
+_Count = Annotated[int, Meta(ge=0, le=10**9)]
+
+
+class Circumstances(Struct, frozen=True, omit_defaults=True):
+    """When and where a run first showed a failure. Either is "" if it is unknown.
+
+    Attributes:
+        faults: A phrase such as "in episode isolate", "during partition" or "after kill".
+        node: A phrase such as "at a follower", about the node that answered or failed.
+    """
+
+    faults: str = ""
+    node: str = ""
+
+
+class Occurrences(Options):
+    """How often one failure occurred in the runs of one configuration, and in which circumstances.
+
+    Attributes:
+        configuration: The plan, its driver and the options on the command line.
+        runs: The number of runs with a verdict.
+        failed: The number of those with the failure.
+        faults: The number of failed runs for each value of `Circumstances.faults`.
+        nodes: The same for `Circumstances.node`.
+    """
+
+    configuration: str
+    runs: _Count
+    failed: _Count = 0
+    faults: dict[str, _Count] = field(default_factory=dict)
+    nodes: dict[str, _Count] = field(default_factory=dict)
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each count that exceeds its total."""
+        if self.failed > self.runs:
+            yield OptionError(("failed",), "must not exceed `runs`")
+        for key, counts in (("faults", self.faults), ("nodes", self.nodes)):
+            if sum(counts.values()) > self.failed:
+                yield OptionError((key,), "the sum must not exceed `failed`")
+
+    @classmethod
+    def from_failed_run(cls, configuration: str, circumstances: Circumstances) -> Occurrences:
+        """Count one run that has the failure."""
+        return cls(
+            configuration=configuration,
+            runs=1,
+            failed=1,
+            faults={circumstances.faults: 1} if circumstances.faults else {},
+            nodes={circumstances.node: 1} if circumstances.node else {},
+        )
+
+    def __add__(self, other: Occurrences) -> Occurrences:
+        return replace(
+            self,
+            runs=self.runs + other.runs,
+            failed=self.failed + other.failed,
+            faults=dict((Counter(self.faults) + Counter(other.faults)).most_common()),
+            nodes=dict((Counter(self.nodes) + Counter(other.nodes)).most_common()),
+        )
+
+
+def is_listed(circumstances: Circumstances, accepted: Sequence[Occurrences]) -> bool:
+    """Return whether the known circumstances of a run were both seen before."""
+    total = _sum_occurrences(accepted)
+    return circumstances.faults in ("", *total.faults) and circumstances.node in ("", *total.nodes)
+
+
+def list_new_circumstances(
+    accepted: Sequence[Occurrences], current: Sequence[Occurrences]
+) -> list[str]:
+    """Return the circumstances that only `current` has."""
+    before = _sum_occurrences(accepted)
+    now = _sum_occurrences(current)
+    return [name for name in now.faults | now.nodes if name not in before.faults | before.nodes]
+
+
+def describe_change(
+    accepted: Sequence[Occurrences], current: Sequence[Occurrences], *, has_same_programs: bool
+) -> str:
+    """Say in a clause how a failure clearly differs from what was accepted, or return "".
+
+    Args:
+        accepted: What the acceptance recorded, for each configuration.
+        current: The same counts for one campaign.
+        has_same_programs: Whether both tested the same programs. Frequencies are then not
+            compared, because only the machine or the plan can have changed them.
+    """
+    by_configuration = {before.configuration: before for before in accepted}
+    frequencies: list[_Frequency] = []
+    for now in current:
+        if not now.failed:  # That may be a fix, which `FixTracker` decides.
+            continue
+        if before := by_configuration.get(now.configuration):
+            frequencies += _list_frequencies(before, now)
+            change = _describe_replacement(before.nodes, before.runs, now.nodes, now.runs)
+            change = change or _describe_replacement(
+                before.faults, before.runs, now.faults, now.runs
+            )
+        else:  # Other options have other faults and another rate, so only the nodes compare.
+            total = _sum_occurrences(accepted)
+            change = _describe_replacement(total.nodes, total.failed, now.nodes, now.failed)
+        if change:
+            return change
+    return "" if has_same_programs else _describe_other_frequency(frequencies)
+
+
+def _sum_occurrences(occurrences: Sequence[Occurrences]) -> Occurrences:
+    return sum(occurrences, Occurrences(configuration="", runs=0))
+
+
+def _describe_replacement(
+    before: Mapping[str, int], runs_before: int, now: Mapping[str, int], runs_now: int
+) -> str:
+    """Describe a failure that has left all its former circumstances for others, or return ""."""
+    if not now or before.keys() & now.keys():
+        return ""
+    # A circumstance that was seen only once may be one of very many, which need never recur.
+    recurring = sum(count for count in before.values() if count > 1)
+    chance = compute_chance_of_absence(recurring, runs_before - recurring, runs_now)
+    if chance >= MAX_CHANCE_OF_REPLACEMENT:
+        return ""
+    return f"it occurred {_format_counts(before)}, but now only {_format_counts(now)}"
+
+
+def _format_counts(counts: Mapping[str, int]) -> str:
+    return join_truncated(f"{name} ({pluralize(runs, 'run')})" for name, runs in counts.items())
+
+
+class _Frequency(NamedTuple):
+    """How many runs failed in one circumstance, or in any if that is "", then and now."""
+
+    circumstance: str
+    before: int
+    runs_before: int
+    now: int
+    runs_now: int
+
+    @property
+    def is_large_change(self) -> bool:
+        lower, higher = sorted((self.before * self.runs_now, self.now * self.runs_before))
+        return higher >= MIN_FREQUENCY_RATIO * lower
+
+    @property
+    def chance(self) -> float:
+        """The probability of so large a difference in either direction, if nothing has changed."""
+        return 2 * min(
+            compute_chance_of_excess(self.before, self.runs_before, self.now, self.runs_now),
+            compute_chance_of_excess(self.now, self.runs_now, self.before, self.runs_before),
+        )
+
+    def __str__(self) -> str:
+        where = f"{self.circumstance} " if self.circumstance else ""
+        return (
+            f"it occurred {where}in {self.before:,} of {pluralize(self.runs_before, 'run')}, "
+            f"but now in {self.now:,} of {self.runs_now:,}"
+        )
+
+
+def _list_frequencies(before: Occurrences, now: Occurrences) -> Iterator[_Frequency]:
+    counts_before = {"": before.failed, **before.nodes, **before.faults}
+    counts_now = {"": now.failed, **now.nodes, **now.faults}
+    for name in counts_now | counts_before:
+        yield _Frequency(
+            name, counts_before.get(name, 0), before.runs, counts_now.get(name, 0), now.runs
+        )
+
+
+def _describe_other_frequency(frequencies: Sequence[_Frequency]) -> str:
+    """Describe the clearest change, if it is significant among so many comparisons (Bonferroni)."""
+    changed = [frequency for frequency in frequencies if frequency.is_large_change]
+    clearest = min(changed, key=lambda frequency: frequency.chance, default=None)
+    if clearest is None or clearest.chance * len(frequencies) >= MAX_CHANCE_OF_OTHER_FREQUENCY:
+        return ""
+    return str(clearest)
+
+
+def compute_chance_of_excess(failed: int, runs: int, other_failed: int, other_runs: int) -> float:
+    """Return the probability that `runs` get at least `failed` of all failures, at equal rates.
+
+    This is Fisher's exact test, on one side.
+
+    >>> round(compute_chance_of_excess(failed=3, runs=4, other_failed=1, other_runs=4), 3)
+    0.243
+    """
+    total = failed + other_failed
+    log_all = _log_combinations(runs + other_runs, total)
+    return sum(
+        math.exp(
+            _log_combinations(runs, count) + _log_combinations(other_runs, total - count) - log_all
+        )
+        for count in range(failed, min(total, runs) + 1)
+    )
+
+
+def _log_combinations(total: int, chosen: int) -> float:
+    return math.lgamma(total + 1) - math.lgamma(chosen + 1) - math.lgamma(total - chosen + 1)
