@@ -76,7 +76,7 @@ def _is_raised_in_system(error: Exception) -> bool:
 
 def _import_harness_module(name: str, *, earlier_name: str) -> ModuleType:
     """Import a module of the harness, which had `earlier_name` in the runner at commit dc507644."""
-    if Path("harness/runner/run.py").exists():  # The working directory is the checkout.
+    if Path("harness", "runner", "run.py").exists():  # The working directory is the checkout.
         return import_module(f"weaklink.harness.runner.{earlier_name}")
     return import_module(f"weaklink.harness.{name}")
 
