@@ -77,6 +77,9 @@ class SweepBaseline:
         is_simulated = plan.driver.is_simulated
         recording, self._long_recording = _make_recording_plans(plan, campaign.overrides)
         built = build.build_plan(recording)  # Report now if steps cannot be observed.
+        if not list_properties(built):
+            recording = sweep_cases.accept_open_statuses(recording)
+            self._long_recording = sweep_cases.accept_open_statuses(self._long_recording)
         periods = choose_periods(plan, list_properties(built), is_simulated=is_simulated)
         self.runs = RunPlanner(
             recording, campaign.overrides.results_dir, directory, periods.effect_timeout

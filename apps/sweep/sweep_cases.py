@@ -12,6 +12,7 @@ import hashlib
 import sys
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
+from http import HTTPStatus
 from typing import Any
 
 from msgspec import Struct
@@ -31,11 +32,20 @@ from weaklink.apps.intercept.steps import (
     StepFault,
     StepKind,
 )
-from weaklink.apps.plan_sections import COMPOSE, ApplicationSection, SweepSection, has_scenario
+from weaklink.apps.plan_sections import (
+    COMPOSE,
+    ApplicationSection,
+    SweepSection,
+    has_custom_operations,
+    has_scenario,
+    has_user_class,
+)
 from weaklink.apps.services.properties.watch_periods import SIMULATED_SETTLE
 from weaklink.apps.services.stubs.calls import SupportsStubCalls
+from weaklink.apps.services.workload_options import parse_declarations
 from weaklink.apps.sweep.session_spec import CaseKind, RequestId
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.clients.response import INCOMPLETE_STATUSES
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.performance import PerformanceLimit, RunPhase
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
@@ -259,6 +269,21 @@ def make_recording_plan(
         expect={},
         test_count=1,
     )
+
+
+def accept_open_statuses(plan: Plan) -> Plan:
+    """Let statuses such as 202 confirm the custom operations of a plan without properties.
+
+    No verdict then rests on the acknowledgment, because the sweep observes the effects.
+    """
+    if not has_custom_operations(plan):
+        return plan
+    statuses = {*INCOMPLETE_STATUSES, HTTPStatus.SEE_OTHER}
+    if has_user_class(plan):  # Python code sees the response, and raises if it is an error.
+        statuses.add(HTTPStatus.FOUND)
+    options = plan.workload.options
+    ok_on = sorted(map(int, statuses.union(parse_declarations(options).ok_on)))
+    return replace(plan, workload=ComponentSpec(plan.workload.name, {**options, "ok_on": ok_on}))
 
 
 def _with_restart(service: Any) -> Any:

@@ -157,3 +157,20 @@ def test_slow_job_is_not_mistaken_for_periodic_work() -> None:
     }
     (request,) = sweep_without_cases("", system={"services": {"app": app}}).requests
     assert request.normal == ("+3 stages",)
+
+
+REDIRECTING_USER = """import weaklink
+class Clerk(weaklink.User):
+    @weaklink.operation
+    def write(self):
+        self.http.post("/")
+"""
+
+
+@pytest.mark.parametrize("status", [202, 302, 303])
+def test_python_operation_with_an_open_outcome_is_swept(status: int) -> None:
+    source = SLOW_JOB_APP.replace("send_response(202)", f"send_response({status})")
+    app = {"command": [sys.executable, "app.py", "{client}", "{data}"], "files": {"app.py": source}}
+    Path("clerk.py").write_text(REDIRECTING_USER)
+    result = sweep_without_cases("", system={"services": {"app": app}}, workload="clerk:Clerk")
+    assert [request.normal for request in result.requests] == [("+3 stages",)]
