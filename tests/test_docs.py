@@ -67,6 +67,7 @@ SKIP_REASONS = {  # Command pattern -> why it cannot be run here.
     r"postgres-12": "downloads a server; covered by tests/integration/plans/test_scoreboard.py",
     r"fuzz postgres": "takes half an hour; covered by tests/unit/harness/search/test_base_plans.py",
     r"weaklink accept": "needs a sweep; covered by apps/tests/integration/sweep/test_accept.py",
+    r"git bisect": "needs a repository; covered by tests/integration/cli/test_verify.py",
     r"weaklink merge": "needs several jobs; covered by tests/integration/cli/test_merge.py",
     r"test_checkout": "covered by apps/tests/integration/sweep/test_tutorial.py",
     r"--build-kernel": "takes ten minutes; covered by the workflow `vm`",

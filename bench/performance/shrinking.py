@@ -107,7 +107,7 @@ def measure_shrinking(
     )
     cpu_s = time.process_time() - start
     before = after = count_faults_and_ops(plan, original.directory)
-    if isinstance(shrunk, saved_run.ShrinkResult) and shrunk.reproductions:
+    if isinstance(shrunk, saved_run.ShrinkResult):
         plan = shrunk.plan
         after = count_faults_and_ops(shrunk.plan, shrunk.outcome.directory)
     control_plan = replace(

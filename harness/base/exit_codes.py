@@ -7,6 +7,7 @@ from collections.abc import Iterable
 EXIT_OK = 0  # Every verdict matches the plan's expectation.
 EXIT_FAILED = 1  # At least one verdict does not.
 EXIT_UNKNOWN = 2  # At least one verdict is unknown.
+EXIT_CANNOT_TELL = 125  # Only for `verify`. It makes `git bisect run` skip the commit.
 EXIT_INTERRUPTED = 130  # Ctrl-C or SIGTERM, following the shell convention.
 EXIT_BROKEN_PIPE = 141  # The reader of standard output closed the pipe.
 EXIT_USAGE = 254  # An argument, plan or history is invalid.

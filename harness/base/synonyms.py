@@ -61,7 +61,7 @@ SYNONYMS = (
     # Commands.
     SynonymEntry("run", "test"),
     SynonymEntry("run", "demo", "as in `weaklink run demo-zookeeper demo-craq --driver live`"),
-    SynonymEntry("check", "analyze verify"),
+    SynonymEntry("check", "analyze"),
     SynonymEntry("validate", "lint explain show dry-run"),
     SynonymEntry("list", "ls plans"),
     SynonymEntry("shrink", "minimize reduce"),

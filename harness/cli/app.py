@@ -37,6 +37,7 @@ COMMANDS = ExtensionPoint[click.Command](
         "shell": "weaklink.harness.cli.definitions.running:shell",
         "shrink": "weaklink.harness.cli.definitions.searching:shrink",
         "validate": "weaklink.harness.cli.definitions.setting_up:validate",
+        "verify": "weaklink.harness.cli.definitions.searching:verify",
     },
 )
 # The commands to which an optional package adds options, with `extend_command`.

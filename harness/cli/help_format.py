@@ -24,7 +24,7 @@ _SECTIONS = (
     HelpSection("Run named plans", ("list", "run", "replay", "pack", "validate", "schema")),
     HelpSection(
         "Search for bugs every night",
-        ("chaos", "fuzz", "shrink", "accept", "export", "merge", "github"),
+        ("chaos", "fuzz", "shrink", "verify", "accept", "export", "merge", "github"),
         "Use `chaos` to repeat the faults that you wrote, and `fuzz` to try others.",
     ),
     HelpSection("Check histories and graph anomalies", ("report", "check")),

@@ -36,7 +36,7 @@ from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # The commands whose speed depends on the checker's kernels.
-CHECKING_COMMANDS = ("chaos", "check", "fuzz", "maelstrom", "run", "shrink")
+CHECKING_COMMANDS = ("chaos", "check", "fuzz", "maelstrom", "run", "shrink", "verify")
 
 
 def run_app(command: click.Command, program_name: str, arguments: Sequence[str] | None) -> int:

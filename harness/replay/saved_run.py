@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.history.replay_comparison import normalize_events
@@ -19,6 +19,7 @@ from weaklink.harness.results.replay_result import find_first_difference
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import (
     HISTORY_FILE,
+    load_build,
     load_results,
     read_run_format,
     require_readable_format,
@@ -58,6 +59,39 @@ def prepare_replay(run_dir: Path, results_dir: Path | None, *, record: bool = Fa
     return ReplaySetup(run_dir, plan, overrides, command)
 
 
+class ReplayComparison(Struct, frozen=True):
+    """What a replay shows about the saved run.
+
+    Attributes:
+        exit_code: The exit code of the replay as a whole.
+        history: A sentence on how the histories differ, or "" if runs are never the same.
+        lacks_failure: Whether the saved run failed, and the replay passed.
+    """
+
+    exit_code: int
+    history: str
+    lacks_failure: bool
+
+
+def compare_replay(
+    replay: ReplaySetup, outcome: RunResult, changed_inputs: str
+) -> ReplayComparison:
+    """Compare a saved run with its replay, whose result is `outcome`.
+
+    The replay of a failure never passes. Any edit changes the timing, so one run without the
+    failure shows nothing. `changed_inputs` is as for `compare_histories`.
+    """
+    saved = load_results(replay.run_dir)
+    lacks_failure = saved.get("exit_code") == EXIT_FAILED and outcome.exit_code == EXIT_OK
+    exit_code = EXIT_UNKNOWN if lacks_failure else outcome.exit_code
+    if not replay.plan.driver.is_deterministic:
+        return ReplayComparison(exit_code, "", lacks_failure)
+    if lacks_failure and outcome.build.has_other_programs(load_build(replay.run_dir)):
+        changed_inputs = changed_inputs or "the programs"
+    history_code, history = compare_histories(replay.run_dir, outcome, changed_inputs)
+    return ReplayComparison(combine_exit_codes([exit_code, history_code]), history, lacks_failure)
+
+
 def compare_histories(
     run_dir: Path, outcome: RunResult, changed_inputs: str = ""
 ) -> tuple[int, str]:
@@ -90,7 +124,7 @@ def compare_histories(
     if changed_inputs:
         return EXIT_OK, (
             f"another run, because of changes to {changed_inputs}. It differs from the recording "
-            f"at line {difference.line}, so it cannot show that a failure is fixed: try many seeds"
+            f"at line {difference.line}"
         )
     if read_run_format(run_dir) < FORMAT_VERSION:
         message = (
@@ -99,7 +133,7 @@ def compare_histories(
         )
         if load_results(run_dir).get("exit_code") == EXIT_OK:
             return EXIT_OK, message
-        return EXIT_UNKNOWN, f"{message}, so it cannot show that a failure is fixed: try many seeds"
+        return EXIT_UNKNOWN, f"{message}, so it cannot show that a failure is fixed"
     advice = "Has the code changed since it was recorded?"
     if causes := find_nondeterminism_codes(outcome.notes):
         advice = f"Likely causes, unless the code has changed: {', '.join(causes)} (see the notes)"

@@ -4,7 +4,8 @@
   saved, and `checked_run` adds the history and the proofs for reports. `program_build` says
   which programs ran. `run_directory` has the files.
 - A failure: `signature` identifies it, `attribution` guesses its cause, and `repro_command` says
-  how to repeat it. `former_signatures` migrates those of format 1.
+  how to repeat it. `former_signatures` migrates those of format 1. `failure_rate` says how often
+  it occurs, and `fix_tracker` when it is fixed.
 - An accepted failure: `circumstances` decides whether it has changed, and `acceptance_history`
   whether it is fixed.
 - Many runs: `campaign_stats` counts them, `triage` tracks their failures across sessions,

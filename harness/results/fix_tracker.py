@@ -1,6 +1,7 @@
 """Decide whether a failure that no longer occurs is fixed, or merely rare.
 
 Triage calls a fixed failure resolved, and an entry that accepts it becomes obsolete.
+`weaklink verify` applies the same rule to the runs of one build.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from collections.abc import Mapping, Sequence
 
 # Chance no longer explains a failure's absence if it is less likely than this.
 MAX_CHANCE_OF_ABSENCE = 0.001
+# An edit that keeps a bug may still change the timing, and make its failure this many times rarer.
+REBUILD_RATE_FACTOR = 4
 _MAX_ESTIMATED_PASSES = 10**9
 
 
@@ -88,11 +91,28 @@ class FixTracker:
         each = bisect_left(range(_MAX_ESTIMATED_PASSES), True, key=self._is_absence_significant)
         return each * len(self.failed)
 
-    def _is_absence_significant(self, more_passes: int = 0) -> bool:
-        chance = math.prod(
+    def compute_chance(self, more_passes: int = 0) -> float:
+        """Return the probability of the passes since the last failure, if nothing was fixed."""
+        return math.prod(
             compute_chance_of_absence(
                 failed, self.passed[config], self.passed_since[config] + more_passes
             )
             for config, failed in self.failed.items()
         )
-        return chance < MAX_CHANCE_OF_ABSENCE
+
+    def _is_absence_significant(self, more_passes: int = 0) -> bool:
+        return self.compute_chance(more_passes) < MAX_CHANCE_OF_ABSENCE
+
+
+def track_across_builds(failed: int, runs: int) -> FixTracker:
+    """Return a tracker for a plan that had a failure in `failed` of `runs` runs of another build.
+
+    The failures count as if they had taken REBUILD_RATE_FACTOR times as many runs. The chance of
+    a wrong "fixed" then stays below MAX_CHANCE_OF_ABSENCE if the rate has fallen by that factor.
+
+    >>> track_across_builds(20, 20).estimate_passes_needed()
+    29
+    """
+    tracker = FixTracker()
+    tracker.add_session({"": failed}, {"": REBUILD_RATE_FACTOR * runs - failed}, ())
+    return tracker

@@ -72,6 +72,11 @@ def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 
+def format_verify_command(run_dir: Path) -> str:
+    """Return the shell command that decides whether the failure of a saved run is fixed."""
+    return shlex.join([executable_name(), "verify", str(run_dir)])
+
+
 def format_pack_command(run_dir: Path) -> str:
     """Return the shell command that writes the bundle of a saved run."""
     return shlex.join([executable_name(), "pack", str(run_dir)])

@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.file_names import DATA_DIR, DISK_DIRECTORIES
+from weaklink.harness.base.file_names import DATA_DIR, DISK_DIRECTORIES, VERIFY_DIRECTORY
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.results.campaign_stats import SESSION_ID_FILE, get_session_id
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
@@ -31,8 +31,8 @@ _UNPORTABLE_CHARACTER = re.compile(r'[":<>|*?\\\r\n\udc80-\udcff]')
 def export_results(results_dir: Path, destination: Path) -> int:
     """Copy the results to a new directory, and return the number of files.
 
-    Links, the nodes' disks, files that may hold secrets, and the runs of earlier sessions are left
-    out. Characters that a CI system rejects in a file name are percent-encoded.
+    Links, the nodes' disks, files that may hold secrets, and the runs of earlier sessions and of
+    `verify` are left out. Characters that a CI system rejects in a file name are percent-encoded.
 
     Raises:
         UserError: If there are no results, or `destination` is in use or cannot be written.
@@ -63,6 +63,8 @@ def export_results(results_dir: Path, destination: Path) -> int:
 
 def _select_files(results_dir: Path) -> Iterator[Path]:
     for entry in _list_entries(results_dir):
+        if entry.name == VERIFY_DIRECTORY:
+            continue
         for path in _list_entries(entry) if entry.is_dir() else [entry]:
             if path.is_file():
                 yield path

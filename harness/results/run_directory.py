@@ -46,6 +46,7 @@ from weaklink.harness.results.file_ownership import (
     check_run_link,
 )
 from weaklink.harness.results.outcomes import CheckOutcome
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_result import RunObservations, RunResult
 
@@ -92,6 +93,10 @@ class _ResultsSchema(Struct):
     notes: list[RunNote] = []
     error: ErrorInfo | None = None
     replay: ReplayResult | None = None
+
+
+class _SavedBuild(Struct):
+    build: ProgramBuild = ProgramBuild()
 
 
 class _SavedNodeState(Struct):
@@ -443,6 +448,11 @@ def load_results(run_dir: Path) -> dict[str, Any]:
             f"{path}: not a run's results: {error}", code=ErrorCode.RESULTS_UNREADABLE
         ) from None
     return results
+
+
+def load_build(run_dir: Path) -> ProgramBuild:
+    """Load the build that a checked run tested. Raise UserError if it cannot be read."""
+    return safe_read_json(run_dir / RESULTS_FILE, _SavedBuild).build
 
 
 def recover_run_result(

@@ -1,12 +1,12 @@
 """Searches: series of runs that look for failures, shrink them, or test a plan.
 
-`chaos`, `fuzz` and `shrink` are generators of typed events. They never print: the CLI renders the
-events, and the Python API passes them to a callback. Closing a generator stops its workers and
-saves its results.
+`chaos`, `fuzz`, `verify` and `shrink` are generators of typed events. They never print: the CLI
+renders the events, and the Python API passes them to a callback. Closing a generator stops its
+workers and saves its results.
 
-The first two are each a `CaseSource`, which yields batches of runs and assesses their results. One
-`Campaign` executes the runs, shrinks the failures, and records them in the failure
-database. `CampaignBudget` decides when to shrink, and accounts for the time.
+The first three are each a `CaseSource`, which yields batches of runs and assesses their results.
+One `Campaign` executes the runs, shrinks the failures, and records them in the failure database.
+`CampaignBudget` decides when to shrink, and accounts for the time.
 
 A system declares the faults that it tolerates and its safe settings, and the fuzzer avoids no
 combination of them. A database also declares its guarantees, from each of which `guarantee_plans`

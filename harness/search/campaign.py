@@ -588,7 +588,7 @@ class Campaign(Generic[R]):
         failure_stats = self._stats.failures[signature]
         run = shrink_result.outcome
         has_better_example = failure_stats.is_deterministic and not is_deterministic(run)
-        if shrink_result.reproductions and not has_better_example:
+        if not has_better_example:
             failure_stats.summary = run.summary
             failure_stats.reproduce = run.reproduce
             failure_stats.directory = run_dir

@@ -94,7 +94,7 @@ class CampaignResult(Struct, frozen=True):
         lines = [f"{pluralize(len(self.runs), 'run')}, {pluralize(len(self.failures), 'failure')}"]
         for failure in self.failures.values():
             shrunk = failure.shrink_result
-            run = shrunk.outcome if shrunk and shrunk.reproductions else failure.runs[0]
+            run = shrunk.outcome if shrunk else failure.runs[0]
             lines += [f"{run.plan}: {run.summary}", *_indent(run.remedy)]
             lines.append(f"  Reproduce: {run.reproduce}")
         for runs in self.accepted.values():

@@ -25,6 +25,7 @@ from weaklink.harness.build.system_config import effective_system
 from weaklink.harness.plan.migration import add_former_outcomes, omit_former_defaults
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results import failure_db
+from weaklink.harness.results.lookup import find_results_directory
 from weaklink.harness.results.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import MAX_EXAMPLES, FailureExample, FailureRecord
@@ -83,6 +84,16 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
                 if plan and is_covered_by(plan, plans):
                     scope = _find_scope(example, plan, plans)
                     yield SavedExample(signature, plan, example.is_smallest, scope)
+
+
+def find_run_scope(run_dir: Path) -> AcceptanceScope | None:
+    """Return the plan file and cell from which a campaign derived a saved run, if it is known."""
+    results_dir = find_results_directory(run_dir)
+    for failure in failure_db.load_failures(results_dir).values():
+        for example in failure.examples:
+            if (results_dir / example.plan).parent.resolve() == run_dir.resolve():
+                return _get_saved_scope(example)
+    return None
 
 
 def _find_scope(
@@ -247,10 +258,7 @@ def _updated_examples(
     - No existing example has the same scope, system and guarantees as the new runs.
     """
     first = failed_runs.runs[0]
-    # Use the shrunk plan only if it reproduced the failure in a new process.
     shrink_result = failed_runs.shrink_result
-    if shrink_result and not shrink_result.reproductions:
-        shrink_result = None
     retried = next(
         (example for example in examples if results_dir / example.plan == failed_runs.plan.path),
         None,

@@ -30,10 +30,10 @@ from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
 from weaklink.harness.publishing.reports import refresh_index, write_reports
-from weaklink.harness.replay.saved_run import ReplaySetup, compare_histories, prepare_replay
+from weaklink.harness.replay.saved_run import ReplaySetup, compare_replay, prepare_replay
 from weaklink.harness.results.lookup import find_results_directory, find_run_directory
 from weaklink.harness.results.outcomes import CheckOutcome
-from weaklink.harness.results.repro_command import format_replay_command
+from weaklink.harness.results.repro_command import format_replay_command, format_verify_command
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import RunResult
 
@@ -212,7 +212,8 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
 def replay_saved_run(name: str, results_dir: Path | None, *, record: bool) -> int:
     """Repeat a saved run, and return the exit code.
 
-    A deterministic run must reproduce its history; otherwise the exit code is at least 1.
+    A deterministic run must reproduce its history; otherwise the exit code is at least 1. The
+    replay of a failure never exits with 0.
 
     Args:
         name: A run directory, a name such as "latest", or a bundle.
@@ -256,13 +257,14 @@ def run_again(replay: ReplaySetup, changed_inputs: str = "") -> int:
     except KeyboardInterrupt:
         refresh_index(overrides.results_dir)
         raise
-    comparison_code, comparison = EXIT_OK, ""
-    if plan.driver.is_deterministic:
-        comparison_code, comparison = compare_histories(replay.run_dir, outcome, changed_inputs)
-    exit_code = combine_exit_codes([outcome.exit_code, comparison_code])
-    summary.print_run_summary(replace(outcome, exit_code=exit_code), plan, {"History": comparison})
+    comparison = compare_replay(replay, outcome, changed_inputs)
+    fields = {"History": comparison.history}
+    if comparison.lacks_failure:
+        fields["Result"] = "the failure did not recur, but one run cannot show that it is fixed"
+        fields["Verify"] = format_verify_command(replay.run_dir)
+    summary.print_run_summary(replace(outcome, exit_code=comparison.exit_code), plan, fields)
     write_reports([outcome], overrides.results_dir, None)
-    return exit_code
+    return comparison.exit_code
 
 
 def _print_totals(outcomes: Sequence[RunResult], not_run: Sequence[Plan]) -> None:

@@ -1,4 +1,4 @@
-"""`weaklink shrink`: find the smallest plan that reproduces the failure of a run."""
+"""`weaklink shrink`: find a small plan that often reproduces the failure of a run."""
 
 from __future__ import annotations
 
@@ -43,6 +43,10 @@ def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
             f"no smaller failing plan was found in {pluralize(shrunk.run_count, 'candidate run')} "
             f"(--max-time is {format_duration(time_limit)}): the plan is unchanged"
         )
+        if shrunk.reason:
+            echo(f"a candidate failed, but not in a new process: {shrunk.reason}")
+        if shrunk.rate:
+            echo(f"with other seeds, it fails in {shrunk.rate}")
     elif is_quiet() and outcome.exit_code == EXIT_OK:  # The summary would be omitted.
         echo(shrunk.summary)
     else:

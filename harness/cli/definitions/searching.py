@@ -17,6 +17,7 @@ from weaklink.harness.cli.definitions.shared import (
     junit_xml_option,
     matrix_option,
     max_time_option,
+    parse_seed,
     plans_argument,
     random_seed_option,
     results_dir_option,
@@ -220,7 +221,67 @@ def chaos(
 )
 @results_dir_option
 def shrink(run: str, max_time: str | None, results_dir: Path) -> int:
-    """Find a smaller plan that reproduces a run's failure."""
+    """Find a small plan that often reproduces a run's failure."""
     from weaklink.harness.cli.commands import shrink as commands
 
     return commands.run_shrink(run, max_time=max_time, results_dir=results_dir)
+
+
+@define_command(
+    "weaklink verify latest",
+    "weaklink verify latest --set system.version=3.5.9",
+    "git bisect run weaklink verify latest --build make",
+)
+@run_argument
+@click.option(
+    "--build",
+    metavar="COMMAND",
+    help="A shell command that first builds your programs. If it fails, the exit code is 125.",
+)
+@click.option(
+    "--max-time", default="30m", metavar="DURATION", help="The time after which no run starts."
+)
+@click.option(
+    "--seed",
+    type=parse_seed,
+    metavar="SEED",
+    help="First new seed: an integer or a commit hash. Default: random.",
+)
+@click.option(
+    "--set",
+    "set_",
+    multiple=True,
+    metavar="system.KEY=VALUE",
+    help="Override an option of the system, such as its version. Repeatable.",
+)
+@accept_gap_option
+@jobs_option
+@results_dir_option
+def verify(
+    run: str,
+    build: str | None,
+    max_time: str,
+    seed: int | None,
+    set_: tuple[str, ...],
+    accept_gap: tuple[str, ...],
+    jobs: int | None,
+    results_dir: Path,
+) -> int:
+    """Decide whether a run's failure is fixed in the current build.
+
+    The failure's plan runs with new seeds until it fails, or until chance no longer explains its
+    passes. The exit code is 0 if the failure is fixed, 1 if it is not, and 125 if that cannot be
+    told, as `git bisect run` expects.
+    """
+    from weaklink.harness.base.durations import parse_duration_option
+    from weaklink.harness.cli.commands.verify import run_verify
+    from weaklink.harness.executors.execution import ExecutorConfig
+    from weaklink.harness.plan.overrides import PlanOverrides
+    from weaklink.harness.search.campaign import CampaignOptions
+
+    options = CampaignOptions(
+        PlanOverrides(seed=seed, set_options=set_, results_dir=results_dir, accept_gaps=accept_gap),
+        parse_duration_option("--max-time", max_time),
+        ExecutorConfig(jobs),
+    )
+    return run_verify(run, build, options)

@@ -24,10 +24,15 @@ _FORMAT_COMMENT = "# Results format: "
 FORMAT_LINE = f"{_FORMAT_COMMENT}{FORMAT_VERSION}\n"  # The last line of each saved YAML file.
 
 
-def dump_saved_plan(plan: Plan, command: str) -> str:
-    """Serialize a plan for the results directory, with its format and the command that runs it."""
+def dump_saved_plan(plan: Plan, command: str, comment: str = "") -> str:
+    """Serialize a plan for the results directory, with its format and the command that runs it.
+
+    `comment` is one more line for the top of the file.
+    """
     line = strip_control_chars(command).replace("\n", " ")
     header = f"{_COMMAND_COMMENT}{line}\n" if command else ""
+    if comment:
+        header += f"# {comment}\n"
     return f"{header}{dump_plan(plan)}{FORMAT_LINE}"
 
 

@@ -6,19 +6,21 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
-from weaklink.harness.search.shrink.plan_times import floor_to_ms
+from weaklink.harness.search.shrink.plan_times import MIN_TIME_LIMIT, floor_to_ms
 from weaklink.nemesis.episodes.visits import group_episodes
-from weaklink.nemesis.recorded.episodes import find_episode_at, find_episodes
+from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episode_at, find_episodes
+
+EXCERPT_ROUNDS = 3
 
 
 def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
     """Yield plans with only the failing episode, and then with more and more of those before it.
 
-    Each repeats until the plan's time limit, so a short excerpt gets several chances to fail.
+    Each gets the time for several repetitions, within the plan's time limit.
     """
     recorded = find_episodes(run.history)
     if not recorded:
@@ -36,7 +38,19 @@ def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
     for first, last in dict.fromkeys(spans):
         entries = [index for _, indexes in episodes[first : last + 1] for index in indexes]
         if len(entries) < len(run.plan.nemesis):
-            yield _with_faults(run.plan, [run.plan.nemesis[index] for index in entries])
+            excerpt = _with_faults(run.plan, [run.plan.nemesis[index] for index in entries])
+            length = _measure_one_round(recorded, names[first : last + 1])
+            time_limit = max(MIN_TIME_LIMIT, floor_to_ms(EXCERPT_ROUNDS * length))
+            yield replace(excerpt, time_limit=min(excerpt.time_limit, time_limit))
+
+
+def _measure_one_round(recorded: Sequence[RecordedEpisode], names: Sequence[str]) -> Nanos:
+    """Return how long the visits of some episodes took, before they began to repeat."""
+    return sum(
+        episode.end - episode.start
+        for episode in recorded
+        if episode.header.name in names and episode.header.number <= episode.header.total
+    )
 
 
 def replace_episodes_with_timers(run: FailingRun) -> Plan:

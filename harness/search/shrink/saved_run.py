@@ -1,4 +1,4 @@
-"""Find the smallest plan that reproduces the failure of a saved run."""
+"""Find a small plan that often reproduces the failure of a saved run, and save it."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from msgspec import Struct, convert
+from msgspec import Struct
 from msgspec.json import decode
 from msgspec.structs import replace
 
-from weaklink.checker.interface import Verdict
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
@@ -21,6 +20,7 @@ from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import build
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.build.libraries import prepare_dependencies
+from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.executors.execution import as_run_result, run_catching_errors
@@ -34,11 +34,16 @@ from weaklink.harness.publishing.reports import refresh_index
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.results.atomic_files import update_symlink, write_atomic
+from weaklink.harness.results.failure_rate import (
+    FailureRate,
+    load_measured_rate,
+    save_measured_rate,
+)
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
-from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.repro_command import format_repro_command
 from weaklink.harness.results.run_directory import (
     CHOICES_FILE,
+    PLAN_FILE,
     SHRUNK_PLAN_FILE,
     StoredRun,
     delete_run_directory,
@@ -53,22 +58,29 @@ from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
-from weaklink.harness.search.shrink.schedule_choices import shrink_schedule_choices
-from weaklink.harness.search.shrink.shrinker import describe_removals, shrink_run
-from weaklink.harness.search.shrink.trials import (
-    GuestTrialRunner,
-    TrialRunner,
-    list_unexpected_signatures,
-    locate_failure,
+from weaklink.harness.search.shrink.frequency import (
+    PROCESS_EFFORT,
+    SIMULATED_EFFORT,
+    find_frequent_plan,
+    measure_rate,
 )
+from weaklink.harness.search.shrink.repetition import list_variants
+from weaklink.harness.search.shrink.schedule_choices import shrink_schedule_choices
+from weaklink.harness.search.shrink.shrinker import describe_removals, prepare_plan, shrink_run
+from weaklink.harness.search.shrink.trials import GuestTrialRunner, TrialRunner, locate_failure
+from weaklink.harness.search.target_failure import select_target_failure
 from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S = 10.0
 TRIAL_TIMEOUT_FACTOR = 20
-CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run, if time allows.
-CONFIRMATION_TIME_FRACTION = 1 / 3  # The most time that is reserved for those runs.
-# The fraction of the time that is reserved for shrinking the schedule of simulated programs.
+SMALLEST_PLAN_FILE = "smallest.yaml"  # Next to the shrunk plan, if that had to be longer.
+CONFIRMATION_RUNS = 5  # The attempts that a shrunk live plan gets to fail, if time allows.
+# The fractions of the time at which the searches for a small and for a frequent plan end. The rest
+# is for confirming and measuring the result.
+SIZE_PHASE_END = 0.55
+FREQUENCY_PHASE_END = 0.8
+# The fraction of the first search that is reserved for the schedule of simulated programs.
 SCHEDULE_TIME_FRACTION = 0.4
 # The elapsed time that shrinking may take on a busy machine, as a multiple of its CPU time limit.
 # A campaign has a deadline, and gives the shrinker at most half of the remaining time.
@@ -80,24 +92,32 @@ class ShrinkResult(Struct, frozen=True):
     """The result of shrinking a failed run.
 
     Attributes:
-        plan: The smallest plan that was found.
-        is_minimal: Whether the search finished before time ran out.
-        outcome: The result of running that plan.
-        reproductions: The number of confirmation runs that reproduced the failure.
-        summary: One line that says how much smaller the plan is.
+        plan: The shrunk plan, which has failed as it was saved.
+        is_minimal: Whether the search for a smaller plan finished before time ran out.
+        outcome: The smallest run with the failure.
+        rate: How often `plan` failed with other seeds.
+        summary: One line that says how much smaller the run is, and how often the plan fails.
     """
 
     plan: Plan
     is_minimal: bool
     outcome: RunResult
-    reproductions: int
+    rate: FailureRate
     summary: str
 
 
 class NoSmallerPlan(Struct, frozen=True):
-    """The result of shrinking if `run_count` runs of candidates found no smaller failing plan."""
+    """The result of shrinking if it saved no plan.
+
+    Attributes:
+        run_count: The number of runs of candidates.
+        rate: How often the original plan failed with other seeds, if that was measured.
+        reason: Why a smaller plan did not fail once it was saved, if there was one.
+    """
 
     run_count: int
+    rate: FailureRate | None = None
+    reason: str = ""
 
 
 class ShrinkOutcome(Struct, frozen=True):
@@ -157,95 +177,225 @@ def shrink_saved_run(
     max_slowdown: float = MAX_CAMPAIGN_SLOWDOWN,
     accepted_failures: Mapping[str, str] = {},
 ) -> ShrinkResult | NoSmallerPlan:
-    """Find the smallest plan that reproduces a run's failure, and save it in `run_dir`.
+    """Find a small plan that often reproduces a run's failure, and save it in `run_dir`.
 
-    The shrunk run is no larger than the original, as `shrink_run` defines. Return NoSmallerPlan if
-    no such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved,
-    and a note on the exception gives its path. `_start_stopwatch` explains how time is counted.
+    The plan is first made as small as possible, and then extended if it rarely fails with other
+    seeds. Return NoSmallerPlan if neither succeeds within `time_limit`. On KeyboardInterrupt, the
+    smallest plan so far is saved, and a note on the exception gives its path. `_start_stopwatch`
+    explains how time is counted.
     `accepted_failures` is as in `RunOptions`, and keeps those from hiding the run's own failure.
 
     Raises:
         InfrastructureError: If no candidate can be run.
     """
-    search_time_s = time_limit / SECOND
-    stored = load_run(run_dir)
-    built = build.load_built_plan(run_dir / "plan.yaml", warns=False)
-    plan = built.plan
-    prepare_dependencies(plan, built.list_systems()).activate()
-    seconds_spent = _start_stopwatch(plan_info.driver_kind(plan), max_slowdown)
-    target_plan, signature = _select_target_failure(
-        run_dir, plan, convert(stored.results.get("results", {}), dict[str, CheckOutcome])
-    )
+    built = build.load_built_plan(run_dir / PLAN_FILE, warns=False)
+    prepare_dependencies(built.plan, built.list_systems()).activate()
+    seconds_spent = _start_stopwatch(plan_info.driver_kind(built.plan), max_slowdown)
 
-    run_duration_s = stored.results.get("duration_s", 0.0)
-    if not plan.driver.is_simulated:  # Reserve time for the confirmation runs.
-        run_count = 1 if plan.driver.is_deterministic else CONFIRMATION_RUNS
-        search_time_s -= min(search_time_s * CONFIRMATION_TIME_FRACTION, run_count * run_duration_s)
-    has_schedule = plan_info.driver_kind(plan).capabilities.controls_schedule
-    plan_time_fraction = 1 - SCHEDULE_TIME_FRACTION if has_schedule else 1
+    def fraction_spent() -> float:
+        return seconds_spent() / max(time_limit / SECOND, 1e-9)
 
-    original = _load_original_failure(target_plan, stored, signature)
-    runner_class = GuestTrialRunner if plan.driver is DriverMode.VM else TrialRunner
-    trials = runner_class(
-        signature,
-        original,
-        saved_expect=plan.expect,
-        timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
-        accepted_failures=accepted_failures,
-        has_time_left=lambda: seconds_spent() < search_time_s,
-    )
-    path = run_dir / SHRUNK_PLAN_FILE
-    overrides = PlanOverrides(results_dir=results_dir)
-
-    def fraction_spent(budget_fraction: float = plan_time_fraction) -> float:
-        return seconds_spent() / max(search_time_s * budget_fraction, 1e-9)
-
-    def save_plan(best: Plan) -> tuple[Plan, str]:
-        shrunk_plan = replace(best, name=plan.name, path=path, expect=plan.expect)
-        repro_command = format_repro_command(shrunk_plan, overrides)
-        write_atomic(path, dump_saved_plan(shrunk_plan, repro_command).encode())
-        return shrunk_plan, repro_command
-
+    session = _ShrinkSession(run_dir, built.plan, results_dir, accepted_failures, fraction_spent)
     try:
-        best = shrink_run(original, trials, fraction_spent).plan
-        is_minimal = fraction_spent() < 1
-        if has_schedule:
-            best = shrink_schedule_choices(
-                best, _record_schedule_choices(best), trials, lambda: fraction_spent(1) < 1
-            )
+        smallest, is_minimal = session.find_smallest_plan()
+        frequent = session.find_frequent_plan(smallest)
     except KeyboardInterrupt as interrupt:
-        if trials.best is not original:
-            save_plan(trials.best.plan)
+        if path := session.save_best_so_far():
             interrupt.add_note(f"the smallest plan so far is saved in {path}")
         raise
-    if best == target_plan:
-        return NoSmallerPlan(trials.run_count)
+    return session.confirm_and_save(smallest, frequent, is_minimal=is_minimal)
 
-    is_minimal = is_minimal and fraction_spent(1) < 1
-    shrunk_plan, repro_command = save_plan(best)
-    outcome, reproductions, attempts = _confirm_shrunk_plan(
-        shrunk_plan,
-        repro_command,
-        results_dir,
-        trials,
-        lambda: seconds_spent() < time_limit / SECOND,
-    )
-    fault_count = _count_faults(shrunk_plan, outcome)
-    # Live runs vary, so the confirmation run may be larger than the original.
-    if not original.can_shrink_to(fault_count, outcome.ops):
-        _discard_shrunk_plan(path, outcome, results_dir)
-        return NoSmallerPlan(trials.run_count)
 
-    summary = _describe_reduction(original, shrunk_plan, fault_count, outcome.ops, trials.run_count)
-    if not is_minimal:
-        summary += ", before time ran out"
-    summary += _describe_schedule_choices(shrunk_plan, run_dir)
-    summary += _describe_reproducibility(shrunk_plan, outcome, reproductions, attempts)
-    if reproductions and outcome.directory:
-        explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
-        removals = describe_removals(explicit_plan, shrunk_plan)
-        _link_runs(run_dir, outcome.directory, summary, removals)
-    return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary}: {path}")
+class _ShrinkSession:
+    """The steps of shrinking one saved run. `fraction_spent` says how much of the time is gone."""
+
+    def __init__(
+        self,
+        run_dir: Path,
+        plan: Plan,
+        results_dir: Path,
+        accepted_failures: Mapping[str, str],
+        fraction_spent: Callable[[], float],
+    ) -> None:
+        self._run_dir = run_dir
+        self._plan = plan
+        self._results_dir = results_dir
+        self._fraction_spent = fraction_spent
+        self._effort = SIMULATED_EFFORT if plan.driver.is_simulated else PROCESS_EFFORT
+        self._stored = load_run(run_dir)
+        self._signature, expect = select_target_failure(run_dir, plan.expect)
+        self._original = _load_original_failure(
+            replace(plan, expect=expect), self._stored, self._signature
+        )
+        self._smallest_run = self._original
+
+        run_duration_s = self._stored.results.get("duration_s", 0.0)
+        runner_class = GuestTrialRunner if plan.driver is DriverMode.VM else TrialRunner
+        self._trials = runner_class(
+            self._signature,
+            self._original,
+            saved_expect=plan.expect,
+            timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
+            accepted_failures=accepted_failures,
+            has_time_left=lambda: fraction_spent() < SIZE_PHASE_END,
+        )
+
+    def _has_time_left(self) -> bool:
+        return self._fraction_spent() < 1
+
+    def find_smallest_plan(self) -> tuple[Plan, bool]:
+        """Return the smallest failing plan, and whether the search finished in time."""
+        has_schedule = plan_info.driver_kind(self._plan).capabilities.controls_schedule
+        end = SIZE_PHASE_END * (1 - SCHEDULE_TIME_FRACTION) if has_schedule else SIZE_PHASE_END
+        self._smallest_run = shrink_run(
+            self._original, self._trials, lambda: self._fraction_spent() / end
+        )
+        plan = self._smallest_run.plan
+        is_minimal = self._fraction_spent() < end
+        if has_schedule:
+            plan = shrink_schedule_choices(
+                plan,
+                _record_schedule_choices(plan),
+                self._trials,
+                lambda: self._fraction_spent() < SIZE_PHASE_END,
+            )
+        return plan, is_minimal and self._fraction_spent() < SIZE_PHASE_END
+
+    def find_frequent_plan(self, smallest: Plan) -> Plan:
+        """Return a plan that fails with most seeds, or else `smallest`."""
+        original = replace(self._original, plan=prepare_plan(self._original))
+        variants = [
+            replace(plan, expect=self._plan.expect)  # A guest's run depends on the whole text.
+            for plan in list_variants(original, self._smallest_run)
+            if is_runnable(plan)
+        ]
+        return find_frequent_plan(
+            smallest,
+            variants,
+            self._trials.run_once,
+            self._effort,
+            lambda: self._fraction_spent() < FREQUENCY_PHASE_END,
+        )
+
+    def save_best_so_far(self) -> Path | None:
+        """Save the smallest plan that has failed, if there is one, and return its path."""
+        if self._trials.best is self._original:
+            return None
+        return self._save_plan(self._trials.best.plan, SHRUNK_PLAN_FILE).path
+
+    def confirm_and_save(
+        self, smallest: Plan, frequent: Plan, *, is_minimal: bool
+    ) -> ShrinkResult | NoSmallerPlan:
+        """Save the plans, and keep them only if they fail when they are read back.
+
+        If the driver is deterministic, the saved run is that of the smallest plan, which is easier
+        to debug. Otherwise only the frequent plan is of use.
+        """
+        search_runs = self._trials.run_count
+        if frequent == self._original.plan:
+            return self._keep_original(search_runs)
+        shrunk = shown = self._save_plan(frequent, SHRUNK_PLAN_FILE)
+        (self._run_dir / SMALLEST_PLAN_FILE).unlink(missing_ok=True)
+        if frequent is not smallest and self._plan.driver.is_deterministic:
+            if self._trials.run_once(shrunk):
+                shown = self._save_plan(smallest, SMALLEST_PLAN_FILE)
+            else:
+                frequent = smallest
+                shrunk = shown = self._save_plan(smallest, SHRUNK_PLAN_FILE)
+
+        outcome = self._run_until_failure(shown)
+        fault_count = _count_faults(shown, outcome)
+        if not self._trials.reproduces_failure(outcome):
+            self._discard(outcome)
+            return self._keep_original(search_runs, _explain_lost_failure(shown, outcome))
+        # Live runs vary, so this one may be larger than the original.
+        if frequent is smallest and not self._original.can_shrink_to(fault_count, outcome.ops):
+            self._discard(outcome)
+            return self._keep_original(search_runs)
+
+        summary = _describe_reduction(self._original, shown, fault_count, outcome.ops, search_runs)
+        if not is_minimal:
+            summary += ", before time ran out"
+        summary += _describe_schedule_choices(shown, self._run_dir)
+        rate = self._measure_rate(shrunk)
+        self._save_plan(shrunk, SHRUNK_PLAN_FILE, f"It failed in {rate} with other seeds.")
+        save_measured_rate(self._run_dir / SHRUNK_PLAN_FILE, str(self._signature), rate)
+        subject = "it" if shown is shrunk else "a longer plan"
+        summary += f"; with other seeds, {subject} fails in {rate}"
+        self._link_runs(outcome, shown, summary)
+        return ShrinkResult(shrunk, is_minimal, outcome, rate, f"{summary}: {shrunk.path}")
+
+    def _format_command(self, plan: Plan) -> str:
+        return format_repro_command(plan, PlanOverrides(results_dir=self._results_dir))
+
+    def _save_plan(self, plan: Plan, file_name: str, comment: str = "") -> Plan:
+        """Write a plan to the run's directory, and return it as it is read from there."""
+        path = self._run_dir / file_name
+        plan = replace(plan, name=self._plan.name, path=path, expect=self._plan.expect)
+        write_atomic(path, dump_saved_plan(plan, self._format_command(plan), comment).encode())
+        return build.load_built_plan(path, warns=False).plan
+
+    def _run_until_failure(self, plan: Plan) -> RunResult:
+        """Run a plan in a new process, which has no state from the trials, and save the run.
+
+        A live plan gets several attempts, of which only the last is kept.
+        """
+        command = self._format_command(plan)
+        options = RunOptions(
+            results_dir=self._results_dir,
+            command=command,
+            accepted_failures=self._trials.accepted_failures,
+        )
+        execute = partial(run_catching_errors, options=options)
+        attempts_left = 1 if plan.driver.is_deterministic else CONFIRMATION_RUNS
+        while True:
+            ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
+            outcome = as_run_result(result, plan, command)
+            attempts_left -= 1
+            if self._trials.reproduces_failure(outcome):
+                return outcome
+            if not (attempts_left and self._has_time_left()):
+                return outcome
+            if outcome.directory:
+                delete_run_directory(outcome.directory)
+
+    def _measure_rate(self, plan: Plan) -> FailureRate:
+        max_runs = self._effort.measured_runs
+        return measure_rate(plan, self._trials.run_once, max_runs, self._has_time_left)
+
+    def _keep_original(self, search_runs: int, reason: str = "") -> NoSmallerPlan:
+        """Measure the original plan, unless an earlier attempt has measured a shrunk one."""
+        measured = load_measured_rate(self._run_dir, str(self._signature))
+        if (measured and measured[0].name == SHRUNK_PLAN_FILE) or not self._has_time_left():
+            return NoSmallerPlan(search_runs, reason=reason)
+        rate = self._measure_rate(self._plan)
+        if rate.failed:  # Otherwise the bug may be fixed, and an earlier rate is still needed.
+            save_measured_rate(self._run_dir / PLAN_FILE, str(self._signature), rate)
+        return NoSmallerPlan(search_runs, rate, reason)
+
+    def _discard(self, outcome: RunResult) -> None:
+        """Delete the saved plans and their run, and point `latest` back at the original run."""
+        for name in (SHRUNK_PLAN_FILE, SMALLEST_PLAN_FILE):
+            (self._run_dir / name).unlink(missing_ok=True)
+        if outcome.directory:
+            delete_run_directory(outcome.directory)
+            if RUN_DIRECTORY_NAME.fullmatch(self._run_dir.name):  # Not a renamed copy.
+                target = os.path.relpath(self._run_dir, self._results_dir)
+                with suppress(OSError):
+                    update_symlink(self._results_dir / "latest", target)
+
+    def _link_runs(self, outcome: RunResult, shown: Plan, summary: str) -> None:
+        """Save the summary in the original run and in the shrunk run, which name each other."""
+        if outcome.directory is None:
+            return
+        faults = extract_applied_faults(self._plan, self._stored.history)
+        removals = describe_removals(replace(self._plan, nemesis=faults), shown)
+        original_name = self._run_dir.resolve().name
+        note = ShrinkSummary(summary, removals, original_name, outcome.directory.name)
+        with suppress(OSError, UserError):  # The shrunk plan is already saved.
+            for directory in (outcome.directory, self._run_dir):
+                save_shrink_summary(directory, note)
+                link_shrunk_run(directory, note)
 
 
 def _describe_reduction(
@@ -269,29 +419,15 @@ def _describe_schedule_choices(shrunk_plan: Plan, run_dir: Path) -> str:
     return f"; {len(choices) or 'none'} of {original_count:,} random scheduling choices remain"
 
 
-def _describe_reproducibility(
-    shrunk_plan: Plan, outcome: RunResult, reproductions: int, attempts: int
-) -> str:
-    """Return the summary's clause on a plan that may not fail every time, or else ""."""
-    if not shrunk_plan.driver.is_deterministic:
-        return f"; fails in {reproductions} of {pluralize(attempts, 'run')}"
-    if not reproductions and outcome.exit_code != EXIT_ERROR:
-        reason = "state leaks between runs, or the code depends on the iteration order of a set"
-        if shrunk_plan.driver is DriverMode.VM:
-            reason = "a file that the guest reads has changed, or a program does not repeat"
-        return f"; in a new process the shrunk plan DOES NOT fail: {reason}"
-    return ""
-
-
-def _link_runs(
-    original_dir: Path, shrunk_dir: Path, summary: str, removals: tuple[str, ...]
-) -> None:
-    """Save the summary in the original run and in the shrunk run, so that each names the other."""
-    note = ShrinkSummary(summary, removals, original_dir.resolve().name, shrunk_dir.name)
-    with suppress(OSError, UserError):  # The shrunk plan is already saved.
-        for directory in (shrunk_dir, original_dir):
-            save_shrink_summary(directory, note)
-            link_shrunk_run(directory, note)
+def _explain_lost_failure(plan: Plan, outcome: RunResult) -> str:
+    """Return why a plan that failed as a candidate did not fail once it was saved."""
+    if outcome.exit_code == EXIT_ERROR:
+        return outcome.summary
+    if plan.driver is DriverMode.VM:
+        return "a file that the guest reads has changed, or a program does not repeat"
+    if plan.driver.is_deterministic:
+        return "state leaks between runs, or the code depends on the iteration order of a set"
+    return "it fails too rarely"
 
 
 def _load_original_failure(
@@ -308,80 +444,6 @@ def _load_original_failure(
     return locate_failure(
         plan, stored.history, results, stored.results.get("metrics", {}), signature
     )
-
-
-def _select_target_failure(
-    run_dir: Path, plan: Plan, outcomes: Mapping[str, CheckOutcome]
-) -> tuple[Plan, FailureSignature]:
-    """Choose which failure of a saved run the shrinker must preserve.
-
-    An unexpected failure is preferred over one that the plan's `expect` key lists.
-
-    Returns:
-        The plan to shrink, and the signature of the chosen failure. If every failure was expected,
-            the returned plan has an empty `expect`, so that the chosen one counts as a failure.
-
-    Raises:
-        UserError: If no check is invalid.
-    """
-    invalid = {
-        name: outcome for name, outcome in outcomes.items() if outcome.verdict == Verdict.INVALID
-    }
-    for target_plan in (plan, replace(plan, expect={})):
-        if signatures := list_unexpected_signatures(invalid, target_plan.expect):
-            return target_plan, signatures[0]
-    raise UserError(f"{run_dir}: no check of this run is invalid, so there is no failure to shrink")
-
-
-def _confirm_shrunk_plan(
-    plan: Plan,
-    repro_command: str,
-    results_dir: Path,
-    trials: TrialRunner,
-    has_time_left: Callable[[], bool],
-) -> tuple[RunResult, int, int]:
-    """Rerun a shrunk plan to confirm that it still shows the original failure.
-
-    The first run is in a new process, so that no state left by the shrinker affects it. A live plan
-    runs CONFIRMATION_RUNS times, or until `has_time_left` returns False.
-
-    Returns:
-        The result of the first run that reproduced the failure (or else of the last run), the
-            number of runs that reproduced it, and the number of all runs.
-    """
-    options = RunOptions(
-        results_dir=results_dir, command=repro_command, accepted_failures=trials.accepted_failures
-    )
-    execute = partial(run_catching_errors, options=options)
-    ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
-    outcome = as_run_result(result, plan, repro_command)
-    reproductions = 1 if trials.reproduces_failure(outcome) else 0
-    if plan.driver.is_deterministic:
-        return outcome, reproductions, 1
-
-    attempts = 1
-    while attempts < CONFIRMATION_RUNS and has_time_left():
-        attempts += 1
-        if reproductions == 0:  # Replace the saved run until one shows the failure.
-            if outcome.directory:
-                delete_run_directory(outcome.directory)
-            outcome = execute(plan)
-            has_failed = trials.reproduces_failure(outcome)
-        else:
-            has_failed = trials.run_once(plan) is not None
-        if has_failed:
-            reproductions += 1
-    return outcome, reproductions, attempts
-
-
-def _discard_shrunk_plan(path: Path, outcome: RunResult, results_dir: Path) -> None:
-    """Delete a shrunk plan and its run, and point `latest` back at the original run."""
-    path.unlink()
-    if outcome.directory:
-        delete_run_directory(outcome.directory)
-        if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # Not a renamed copy.
-            with suppress(OSError):
-                update_symlink(results_dir / "latest", os.path.relpath(path.parent, results_dir))
 
 
 def _record_schedule_choices(plan: Plan) -> dict[str, int]:

@@ -91,11 +91,7 @@ def shrink_run(
     """
     if original.plan.has_episodes:
         return _shrink_episodes(original, reproduce, budget_used)
-    plan = _simplify_metadata(original.plan)
-    end = plan_info.find_workload_end(plan, original.history)
-    if end < plan.time_limit:
-        # Otherwise a simpler plan would reach `max_events` later, and so run for longer.
-        plan = replace(plan, time_limit=floor_to_ms(end) + MS)
+    plan = prepare_plan(original)
     shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
     start = shrinker.best
 
@@ -174,6 +170,18 @@ def shrink_run(
     return original if shrinker.best is start else shrinker.best
 
 
+def prepare_plan(original: FailingRun) -> Plan:
+    """Return the plan of a run, without the keys that would get in the way of changing it."""
+    plan = _simplify_metadata(original.plan)
+    if plan.has_episodes:  # The thresholds say whether an episode waits for a failover.
+        return replace(plan, thresholds=original.plan.thresholds)
+    end = plan_info.find_workload_end(plan, original.history)
+    if end < plan.time_limit:
+        # Otherwise a simpler plan would reach `max_events` later, and so run for longer.
+        return replace(plan, time_limit=floor_to_ms(end) + MS)
+    return plan
+
+
 def _simplify_metadata(plan: Plan) -> Plan:
     return replace(plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS)
 
@@ -182,8 +190,7 @@ def _shrink_episodes(
     original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
 ) -> FailingRun:
     """Narrow a run down to a few episodes. If their faults also fail on timers, shrink those."""
-    # The thresholds stay, because they say whether an episode waits for a failover.
-    plan = replace(_simplify_metadata(original.plan), thresholds=original.plan.thresholds)
+    plan = prepare_plan(original)
     shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
     shrinker.try_plans(*list_episode_excerpts(shrinker.best))
     best = original if shrinker.best.plan is plan else shrinker.best

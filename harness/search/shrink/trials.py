@@ -18,17 +18,12 @@ from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDir
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.outcomes import (
-    CheckOutcome,
-    Expectations,
-    failure_signatures,
-    get_expected_verdict,
-)
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
+from weaklink.harness.search.target_failure import list_unexpected_signatures
 
 # How often in a row a live plan must fail again, to replace a plan that was already shrunk.
 MIN_LIVE_REPEATS = 2
@@ -80,22 +75,6 @@ def locate_failure(
     return replace(run, depends_on_load=signature.code in load_codes)
 
 
-def list_unexpected_signatures(
-    results: Mapping[str, CheckOutcome], expect: Expectations
-) -> tuple[FailureSignature, ...]:
-    """Return an identifying signature for each unexpected failure in `results`.
-
-    `results` has a run's check outcomes by name. `expect` has the verdicts that a plan expects, by
-    check name. A failure is unexpected if the check's verdict differs from the expected one.
-    """
-    return failure_signatures(
-        {
-            name: replace(outcome, expected=get_expected_verdict(name, expect))
-            for name, outcome in results.items()
-        }
-    )
-
-
 class TrialRunner:
     """The shrinker's test function: runs candidate plans and looks for the original failure.
 
@@ -103,8 +82,8 @@ class TrialRunner:
     more operations when a fault is removed.
 
     `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time of
-    each trial run. A live trial is repeated only while `has_time_left` returns True. `saved_expect`
-    is the `expect` with which the shrunk plan will be saved.
+    a trial of its length. A live trial is repeated only while `has_time_left` returns True.
+    `saved_expect` is the `expect` with which the shrunk plan will be saved.
 
     Attributes:
         best: The smallest failing run so far.
@@ -200,9 +179,10 @@ class TrialRunner:
         """
         self.run_count += 1
         captured: list[tuple[History, Mapping[str, CheckResult]]] = []
+        timeout_s = self._timeout_s * max(1, plan.time_limit / self._original.plan.time_limit)
         try:
             is_live = not plan.driver.is_simulated
-            with ScratchDirectory() if is_live else _alarm_timeout(self._timeout_s) as scratch_dir:
+            with ScratchDirectory() if is_live else _alarm_timeout(timeout_s) as scratch_dir:
                 outcome = run_plan(
                     plan,
                     RunOptions(

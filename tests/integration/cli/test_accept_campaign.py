@@ -115,7 +115,7 @@ def test_new_violation_next_to_an_accepted_one_is_saved_and_shrunk(
     assert list(result.accepted) == [f"toy: {old_check}: old"]
     failure = result.failures[f"toy: {new_check}: new"]
     assert failure.runs[0].directory
-    assert failure.shrink_result and failure.shrink_result.reproductions
+    assert failure.shrink_result
     assert failure.shrink_result.outcome.summary == "The new bug"
 
 

@@ -57,6 +57,7 @@ CASES = {
     "shell": Case("zookeeper", "done", stdin="write a 1\n"),
     "shrink": Case("latest --max-time 1ms", "shrunk.yaml", EXIT_FAILED),
     "validate": Case("good", "ok"),
+    "verify": Case("latest", "NOT FIXED", EXIT_FAILED),
 }
 
 

@@ -113,7 +113,7 @@ def test_replay_is_verified_and_names_a_changed_input(tmp_path: Path) -> None:
 
     write_project(tmp_path)
     exit_code, output = run_weaklink(tmp_path, "replay", str(run_dir))
-    assert exit_code == EXIT_OK and "cannot show that a failure is fixed" in output
+    assert exit_code == EXIT_UNKNOWN and "weaklink verify" in output
     assert f"another run, because of changes to {tmp_path}/server.py" in output
 
 

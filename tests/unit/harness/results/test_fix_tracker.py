@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 from itertools import combinations, product
+from math import comb
 from random import Random
 
 import pytest
 
-from weaklink.harness.results.fix_tracker import FixTracker, compute_chance_of_absence
+from weaklink.harness.results.fix_tracker import (
+    MAX_CHANCE_OF_ABSENCE,
+    REBUILD_RATE_FACTOR,
+    FixTracker,
+    compute_chance_of_absence,
+    track_across_builds,
+)
 
 RUNS_PER_NIGHT = 50
 
@@ -69,3 +76,19 @@ def test_passes_between_a_fix_and_a_regression_do_not_delay_the_next_fix() -> No
     tracker.add_session({"sim": 10}, {}, [])
     assert not tracker.is_fixed
     assert tracker.estimate_passes_needed() == 3
+
+
+@pytest.mark.parametrize("runs", [1, 5, 10, 20])
+def test_build_that_keeps_a_rarer_bug_is_seldom_called_fixed(runs: int) -> None:
+    """Sum the chance of a wrong answer over all results that the measurement can have."""
+    needed = {
+        failed: track_across_builds(failed, runs).estimate_passes_needed()
+        for failed in range(1, runs + 1)
+    }
+    for rate in (0.001, 0.01, 0.1, 0.3, 0.5, 0.7, 0.9, 0.99, 1):
+        wrong = 0.0
+        for failed, passes in needed.items():
+            assert passes is not None
+            measured = comb(runs, failed) * rate**failed * (1 - rate) ** (runs - failed)
+            wrong += measured * (1 - rate / REBUILD_RATE_FACTOR) ** passes
+        assert wrong < MAX_CHANCE_OF_ABSENCE

@@ -11,6 +11,7 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.results.failure_rate import FailureRate
 from weaklink.harness.results.run_directory import SHRUNK_PLAN_FILE
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import FAILURES_FILE
@@ -40,7 +41,11 @@ def make_failed_runs(
     )
     shrunk_result = replace(outcome, reproduce="weaklink run small")
     shrunk = ShrinkResult(
-        replace(plan, path=shrunk_path), True, shrunk_result, 1, "from 9 to 2 faults"
+        replace(plan, path=shrunk_path),
+        True,
+        shrunk_result,
+        FailureRate(1, 1),
+        "from 9 to 2 faults",
     )
     return FailedRuns(plan, [outcome], shrunk if shrunk_path else None)
 

@@ -1,0 +1,129 @@
+"""Choose a plan that fails with most seeds, and measure how often it does.
+
+Each candidate runs with new seeds. A run without the failure makes the candidate longer, until one
+fails many times in a row. The candidate that has cost the least for its failures runs next, so most
+of the time goes to the one that shows the failure soonest.
+
+Those runs chose the plan, so they overstate its rate. `measure_rate` therefore starts anew.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from random import Random
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.failure_rate import FailureRate
+from weaklink.harness.search.shrink.failing_run import Reproducer, get_failure_time
+from weaklink.harness.search.shrink.repetition import repeat_plan
+
+GROWTH = 1.6  # How much longer a candidate becomes after a run without the failure.
+RUN_OVERHEAD = 3 * SECOND  # The cost of starting and ending a run, as a length of its workload.
+MAX_SEED = 1_000_000_000
+
+
+class FrequencyEffort(Struct, frozen=True):
+    """How many runs a driver can afford.
+
+    Attributes:
+        streak: The failures in a row that end the search.
+        max_misses: The runs without the failure after which a candidate is given up.
+        max_length: The time limit beyond which no candidate grows.
+        measured_runs: The runs that measure the chosen plan.
+    """
+
+    streak: int
+    max_misses: int
+    max_length: Nanos
+    measured_runs: int
+
+
+SIMULATED_EFFORT = FrequencyEffort(12, 15, 300 * SECOND, 20)
+PROCESS_EFFORT = FrequencyEffort(4, 6, 60 * SECOND, 10)
+
+
+class _Candidate(Struct):
+    """A plan, and the results of its runs so far. `failing_plan` has the seed of the last hit."""
+
+    plan: Plan
+    max_repeats: int
+    repeats: int = 1
+    hits: int = 0
+    misses: int = 0
+    streak: int = 0
+    cost: Nanos = 0
+    failing_plan: Plan | None = None
+
+    def run(self, reproduce: Reproducer, seed: int) -> None:
+        plan = replace(repeat_plan(self.plan, self.repeats), seed=seed)
+        run = reproduce(plan)
+        self.cost += RUN_OVERHEAD + (get_failure_time(run) if run else plan.time_limit)
+        if run:
+            self.hits += 1
+            self.streak += 1
+            self.failing_plan = plan
+        else:
+            self.misses += 1
+            self.streak = 0
+            self.repeats = min(self.max_repeats, math.ceil(GROWTH * self.repeats))
+
+    @property
+    def priority(self) -> float:
+        """Lower runs sooner. The root leaves some time for those that were merely unlucky."""
+        return self.cost / math.sqrt(1 + self.hits)
+
+
+def find_frequent_plan(
+    smallest: Plan,
+    variants: Sequence[Plan],
+    reproduce: Reproducer,
+    effort: FrequencyEffort,
+    has_time_left: Callable[[], bool],
+) -> Plan:
+    """Return a plan that fails often, with a seed with which it has failed.
+
+    That is `smallest` itself if it fails in each of its runs, or if no variant does better.
+    """
+    rng = Random(smallest.seed)
+    unchanged = _Candidate(smallest, max_repeats=1)
+    while not unchanged.misses and unchanged.streak < effort.streak and has_time_left():
+        unchanged.run(reproduce, rng.randrange(MAX_SEED))
+    if not unchanged.misses:
+        return smallest
+
+    candidates = [
+        _Candidate(plan, max(1, effort.max_length // plan.time_limit)) for plan in variants
+    ]
+    while has_time_left():
+        remaining = [entry for entry in candidates if entry.misses < effort.max_misses]
+        if not remaining:
+            break
+        candidate = min(remaining, key=lambda entry: entry.priority)
+        candidate.run(reproduce, rng.randrange(MAX_SEED))
+        if candidate.streak >= effort.streak:
+            return candidate.failing_plan or smallest
+
+    # No run of the smallest plan is repeated, so only its share of hits can be compared.
+    best = max(candidates, key=lambda entry: entry.hits / max(1, entry.cost), default=None)
+    if best is None or best.failing_plan is None or best.hits <= unchanged.hits:
+        return smallest
+    return best.failing_plan
+
+
+def measure_rate(
+    plan: Plan, reproduce: Reproducer, max_runs: int, has_time_left: Callable[[], bool]
+) -> FailureRate:
+    """Run a plan with new seeds, at least once, and count the runs that show the failure."""
+    rng = Random(f"measure {plan.seed}")
+    failed = 0
+    runs = 0
+    while runs < max_runs and (not runs or has_time_left()):
+        runs += 1
+        if reproduce(replace(plan, seed=rng.randrange(MAX_SEED))):
+            failed += 1
+    return FailureRate(failed, runs)

@@ -1,0 +1,322 @@
+"""Decide whether the failure of a saved run is fixed in the current build.
+
+docs/how-to/verify-a-fix.md has the rules. The runs are a campaign with a results directory of its
+own, so that testing an old commit neither changes the triage nor moves `latest`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import StrEnum
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.file_names import VERIFY_DIRECTORY
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.interfaces.driver_kind import DriverMode
+from weaklink.harness.plan.overrides import PlanOverrides
+from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.report.text.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
+from weaklink.harness.results.failure_rate import (
+    FailureRate,
+    count_earlier_runs,
+    load_measured_rate,
+)
+from weaklink.harness.results.fix_tracker import track_across_builds
+from weaklink.harness.results.outcomes import Expectations, failure_signatures
+from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.results.run_directory import (
+    PLAN_FILE,
+    SHRUNK_PLAN_FILE,
+    load_build,
+    require_readable_format,
+    safe_read_json,
+)
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.signature import FailureSignature
+from weaklink.harness.run.options import Retention
+from weaklink.harness.search.accepted_file import AcceptanceScope
+from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign_result import CampaignResult
+from weaklink.harness.search.case_source import (
+    CaseSource,
+    PlannedRun,
+    PollingIterator,
+    RunAssessment,
+    RunBatch,
+)
+from weaklink.harness.search.events import Search, SearchEvent
+from weaklink.harness.search.failures import find_run_scope
+from weaklink.harness.search.target_failure import select_target_failure
+
+# The search gives up once the runs without a verdict outnumber the passing ones by this many.
+MAX_EXCESS_INCONCLUSIVE = 5
+# How often the original plan must pass after its shrunk plan has. A shrunk plan does not require
+# that the system serves, so a broken build may pass it. A simulated one is also cut to the very
+# millisecond, so a slower build may pass it with every seed.
+ORIGINAL_PASSES = {DriverMode.SIM: 30, DriverMode.LIVE: 1, DriverMode.VM: 1}
+
+
+class FixVerdict(StrEnum):
+    """Whether a failure is fixed, or why that is not known."""
+
+    FIXED = "fixed"
+    STILL_FAILING = "still-failing"
+    OTHER_FAILURE = "other-failure"
+    NO_VERDICTS = "no-verdicts"
+    TOO_FEW_RUNS = "too-few-runs"
+
+
+class UnusableBuildError(WeaklinkError):
+    """The current build cannot be tested, for example because its code cannot be imported."""
+
+
+class SavedFailure(Struct, frozen=True):
+    """A failure that is to be verified.
+
+    Attributes:
+        run_dir: The run that first showed it, and not that of its shrunk plan.
+        signature: What identifies it.
+        expect: The expected verdicts under which it is a failure.
+        plan_file: The plan to repeat with new seeds.
+        rate: How often that plan showed it.
+        is_measured: Whether shrinking has measured `rate`.
+        build: The build that failed.
+        scope: The plan file whose accepted failures apply, if any.
+    """
+
+    run_dir: Path
+    signature: FailureSignature
+    expect: Expectations
+    plan_file: Path
+    rate: FailureRate
+    is_measured: bool
+    build: ProgramBuild
+    scope: AcceptanceScope | None
+
+
+class VerifyProgress(SearchEvent, frozen=True):
+    """The evidence for a fix so far.
+
+    Attributes:
+        passed: The number of passing runs with new seeds.
+        needed: The number that shows a fix.
+        chance: The probability of that many passes if the bug remains; see `track_across_builds`.
+        original_passed: Like `passed`, for the original plan if the other runs are of a shrunk one.
+        original_needed: Like `needed`.
+    """
+
+    passed: int
+    needed: int
+    chance: float
+    original_passed: int
+    original_needed: int
+
+
+class VerifyResult(Struct, frozen=True):
+    """The result of `verify_search`.
+
+    Attributes:
+        verdict: Whether the failure is fixed.
+        progress: The evidence for a fix.
+        run_count: The number of all runs.
+        build: What they tested.
+        deciding_run: The plan and the result of the run that failed, or that had no verdict.
+    """
+
+    verdict: FixVerdict
+    progress: VerifyProgress
+    run_count: int
+    build: ProgramBuild
+    deciding_run: tuple[Plan, RunResult] | None = None
+
+
+def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
+    """Read what is known about the failure of a run. This executes nothing that its plan names.
+
+    Raises:
+        UserError: If the run cannot be read or has no violation, or an override is invalid.
+    """
+    for option in overrides.set_options:
+        if not option.startswith("system."):
+            raise UserError(
+                f"--set {option}: only options of the system can change, as in "
+                "system.version=3.5.9. Another plan would not show that the failure is fixed"
+            )
+    run_dir = _find_original_run(run_dir)
+    require_readable_format(run_dir)
+    plan = read_plan(run_dir / PLAN_FILE, overrides.to_list(), environ=UnexpandedEnviron())
+    signature, expect = select_target_failure(run_dir, plan.expect)
+    measured = load_measured_rate(run_dir, str(signature))
+    plan_file, rate = measured or (run_dir / PLAN_FILE, count_earlier_runs(run_dir))
+    return SavedFailure(
+        run_dir,
+        signature,
+        expect,
+        plan_file,
+        rate,
+        is_measured=measured is not None,
+        build=load_build(run_dir),
+        scope=find_run_scope(run_dir),
+    )
+
+
+def _find_original_run(run_dir: Path) -> Path:
+    """Return the run that was shrunk to `run_dir`, or else `run_dir`."""
+    with suppress(UserError):
+        summary = safe_read_json(run_dir / SHRINK_SUMMARY_FILE, ShrinkSummary)
+        original_dir = run_dir.parent / summary.original_run
+        if summary.shrunk_run == run_dir.name and (original_dir / PLAN_FILE).is_file():
+            return original_dir
+    return run_dir
+
+
+def verify_search(failure: SavedFailure, options: CampaignOptions) -> Search[VerifyResult]:
+    """Create a search that repeats a failure's plans until it knows whether they still fail.
+
+    Raises:
+        UnusableBuildError: If the plans cannot be built from the current code.
+    """
+    overrides = replace(
+        options.overrides,
+        seed=options.choose_first_seed(),  # With a seed, the campaign retries no other failures.
+        results_dir=options.overrides.results_dir / VERIFY_DIRECTORY,
+    )
+    return Campaign(_VerifySource(failure, overrides), replace(options, overrides=overrides)).run()
+
+
+def _load_plans(failure: SavedFailure, overrides: PlanOverrides) -> list[Plan]:
+    """Return the saved plans of a failure, with their own seeds. The original one is the last."""
+    changes = replace(overrides, seed=None, test_count=1).to_list()
+    paths = [failure.run_dir / name for name in (SHRUNK_PLAN_FILE, PLAN_FILE)]
+    try:
+        plans = [
+            load_built_plan(path, changes, warns=False).plan for path in paths if path.exists()
+        ]
+    except UserError as error:
+        raise UnusableBuildError(str(error)) from error
+    return [replace(plan, expect=failure.expect) for plan in plans]
+
+
+class _PlanTrial(Struct):
+    """The runs of one plan with new seeds, of which `needed` must pass."""
+
+    plan: Plan
+    needed: int
+    passed: int = 0
+    inconclusive: int = 0
+    in_progress: int = 0
+
+
+class _VerifySource(CaseSource[VerifyResult]):
+    name = "verify"
+    retention = Retention.FAILURES_AND_UNKNOWNS
+
+    def __init__(self, failure: SavedFailure, overrides: PlanOverrides) -> None:
+        self.plans = _load_plans(failure, overrides)
+        self.overrides = overrides
+        self._failure = failure
+        saved_seeds = {plan.seed for plan in self.plans}
+        self._seeds = (seed for seed in count(overrides.seed or 0) if seed not in saved_seeds)
+        self._tracker = track_across_builds(failure.rate.failed, failure.rate.runs)
+
+        original = self.plans[-1]
+        is_shrunk = failure.plan_file.name == SHRUNK_PLAN_FILE
+        needed = self._tracker.estimate_passes_needed() or 0
+        self._measured = _PlanTrial(self.plans[0] if is_shrunk else original, needed)
+        self._original = _PlanTrial(original, ORIGINAL_PASSES[original.driver] if is_shrunk else 0)
+        self._trial: _PlanTrial | None = None  # To which the runs in progress belong.
+        self._verdict: FixVerdict | None = None
+        self._deciding_run: tuple[Plan, RunResult] | None = None
+
+    @property
+    def is_stopped(self) -> bool:
+        return self._verdict is not None
+
+    def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
+        yield self._report_progress()
+        # The saved seeds may still fail. Passing shows nothing: any edit changes their runs.
+        if self._original.plan.driver.is_deterministic:
+            yield map(self._plan_run, self.plans)
+        for trial in (self._measured, self._original):
+            if self.is_stopped:
+                return
+            self._trial = trial
+            yield PollingIterator(partial(self._plan_next_run, trial))
+
+    def _plan_next_run(self, trial: _PlanTrial) -> PlannedRun | None:
+        """Return a run with a new seed, unless those in progress may suffice.
+
+        Passing runs may finish sooner than failing ones, so each run that starts must be awaited.
+        """
+        if trial.passed + trial.in_progress >= trial.needed:
+            return None
+        trial.in_progress += 1
+        return self._plan_run(replace(trial.plan, seed=next(self._seeds)))
+
+    def _plan_run(self, plan: Plan) -> PlannedRun:
+        return PlannedRun(
+            plan,
+            is_minimal=True,
+            is_cancelable=True,
+            scope=self._failure.scope,
+            replays_failure=False,
+        )
+
+    def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
+        if not self.is_stopped:
+            if self._trial:
+                self._count_run(self._trial, result)
+            self._verdict = self._judge_run(result)
+            if self._verdict:
+                self._deciding_run = (plan, result)
+        return RunAssessment(result, [self._report_progress()])
+
+    def _count_run(self, trial: _PlanTrial, result: RunResult) -> None:
+        trial.in_progress -= 1
+        if result.exit_code == EXIT_OK:
+            trial.passed += 1
+        else:
+            trial.inconclusive += 1
+
+    def _judge_run(self, result: RunResult) -> FixVerdict | None:
+        """Return the verdict with which a run ends the search, if it does."""
+        signature = self._failure.signature
+        # Look at one check alone, because the failure may be accepted, or outranked by another.
+        checks = {name: check for name, check in result.results.items() if name == signature.check}
+        if signature in failure_signatures(checks):
+            return FixVerdict.STILL_FAILING
+        if result.exit_code == EXIT_FAILED and not result.accepted_reason:
+            return FixVerdict.OTHER_FAILURE
+        trial = self._trial
+        if trial and trial.inconclusive >= trial.passed + MAX_EXCESS_INCONCLUSIVE:
+            return FixVerdict.NO_VERDICTS
+        return None
+
+    def _report_progress(self) -> VerifyProgress:
+        return VerifyProgress(
+            passed=self._measured.passed,
+            needed=self._measured.needed,
+            chance=self._tracker.compute_chance(self._measured.passed),
+            original_passed=self._original.passed,
+            original_needed=self._original.needed,
+        )
+
+    def finish(self, campaign: CampaignResult) -> VerifyResult:
+        has_passed = all(trial.passed >= trial.needed for trial in (self._measured, self._original))
+        return VerifyResult(
+            verdict=self._verdict or (FixVerdict.FIXED if has_passed else FixVerdict.TOO_FEW_RUNS),
+            progress=self._report_progress(),
+            run_count=len(campaign.runs),
+            build=campaign.runs[-1].build if campaign.runs else ProgramBuild(),
+            deciding_run=self._deciding_run,
+        )
