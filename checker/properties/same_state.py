@@ -110,7 +110,7 @@ def _explain(history: History, event: Op, episode: RecordedEpisode | None) -> Vi
     calls = [call for call in history.calls if call.invoke.index in difference.ops]
     return Violation(
         FindingCode.STATE_DIFFERS.rule.reword(headline=headline),
-        f"{difference.path} {observation}. Requests: {requests}",
+        f"the entry {difference.path} {observation}. Requests: {requests}",
         culprit=calls[-1] if calls else None,
         related=calls[-MAX_SHOWN_REQUESTS:-1],
         notes=[note],
