@@ -180,6 +180,8 @@ def _is_supported(
     for group in list(groups) * SUPPORT_ATTEMPTS:
         sample = sample_declared_fault(name, current.system, SLOW_FAILOVER_MS, rng, group.victim)
         fault = fit_fault(sample, group, current.system, tolerated)
+        if fault and current.workload.rounds:  # It accepts no fault outside an episode.
+            fault = replace(fault, options={"episode": "trial", **fault.options})
         if fault and is_runnable(current.with_changes(nemesis=(fault,))):
             return True
     return False

@@ -24,7 +24,7 @@ from weaklink.harness.search.api import fuzz
 from weaklink.harness.search.base_plans import exclude_unavailable_faults, load_base_plans
 from weaklink.harness.search.failures import is_covered_by
 from weaklink.harness.search.guarantee_plans import BasePlans
-from weaklink.harness.search.random_plans import select_base_plans
+from weaklink.harness.search.random_plans import generate_plan, select_base_plans
 from weaklink.harness.search.random_plans.cluster_config import list_cluster_sizes, randomize_config
 from weaklink.harness.search.random_plans.rotation import rotate_over_plans
 from weaklink.harness.search.search_space import (
@@ -339,3 +339,8 @@ def test_guarantee_with_one_run_is_reported_only_if_it_has_spellings() -> None:
     ]
     [line] = describe_single_runs(plans)
     assert line.startswith("not tested: half of the spellings and tasks with etcd. ")
+
+
+def test_same_state_gets_drawn_episodes() -> None:
+    plans, _ = load_system("redis", "workload=same-state")
+    assert all(generate_plan(plans, seed).has_episodes for seed in range(len(plans)))
