@@ -48,7 +48,6 @@ IO_BOUNDARY = (
     "weaklink.harness.base.child_process",
     "weaklink.harness.base.fatal_signals",  # Only for the numbers of the signals.
     "weaklink.harness.base.log_patterns",
-    "weaklink.harness.cli.commands.verify",
     "weaklink.harness.cli.invocation",
     "weaklink.harness.cli.progress",
     "weaklink.harness.cli.terminal",
@@ -112,6 +111,7 @@ IO_BOUNDARY = (
     "weaklink.apps.sweep.scenario.watcher",
     "weaklink.harness.search.shrink.saved_run",
     "weaklink.harness.search.shrink.trials",
+    "weaklink.harness.search.verify",
     "weaklink.apps.sweep.admission",
     "weaklink.apps.sweep.progress",
     "weaklink.apps.sweep.search",

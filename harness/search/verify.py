@@ -6,6 +6,7 @@ own, so that testing an old commit neither changes the triage nor moves `latest`
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import StrEnum
@@ -89,7 +90,6 @@ class SavedFailure(Struct, frozen=True):
         expect: The expected verdicts under which it is a failure.
         plan_file: The plan to repeat with new seeds.
         rate: How often that plan showed it.
-        is_measured: Whether shrinking has measured `rate`.
         build: The build that failed.
         scope: The plan file whose accepted failures apply, if any.
     """
@@ -99,7 +99,6 @@ class SavedFailure(Struct, frozen=True):
     expect: Expectations
     plan_file: Path
     rate: FailureRate
-    is_measured: bool
     build: ProgramBuild
     scope: AcceptanceScope | None
 
@@ -164,7 +163,6 @@ def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
         expect,
         plan_file,
         rate,
-        is_measured=measured is not None,
         build=load_build(run_dir),
         scope=find_run_scope(run_dir),
     )
@@ -178,6 +176,11 @@ def _find_original_run(run_dir: Path) -> Path:
         if summary.shrunk_run == run_dir.name and (original_dir / PLAN_FILE).is_file():
             return original_dir
     return run_dir
+
+
+def run_build_command(command: str) -> int:
+    """Run the user's own command, with their environment and terminal, and return its status."""
+    return subprocess.call(command, shell=True)
 
 
 def verify_search(failure: SavedFailure, options: CampaignOptions) -> Search[VerifyResult]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import shlex
-import subprocess
 import sys
 
 from weaklink.harness.base.durations import format_duration
@@ -25,9 +24,11 @@ from weaklink.harness.search.verify import (
     VerifyProgress,
     VerifyResult,
     load_saved_failure,
+    run_build_command,
     verify_search,
 )
 
+MANY_RUNS = 100  # If a fix needs more, the plan is worth shrinking for longer.
 _EXIT_CODES = {FixVerdict.FIXED: EXIT_OK, FixVerdict.STILL_FAILING: EXIT_FAILED}
 _LABELS = {EXIT_OK: "FIXED", EXIT_FAILED: "NOT FIXED", EXIT_CANNOT_TELL: "CANNOT TELL"}
 
@@ -41,8 +42,7 @@ def run_verify(name: str, build_command: str | None, options: CampaignOptions) -
     """
     run_dir = find_run_directory(name, options.overrides.results_dir)
     failure = load_saved_failure(run_dir, options.overrides)
-    # The command is the user's own, so it gets their shell syntax and their environment.
-    if build_command and (status := subprocess.call(build_command, shell=True)):
+    if build_command and (status := run_build_command(build_command)):
         reason = f"the build command exited with {status}"
         return _print_verdict(failure, EXIT_CANNOT_TELL, {"Reason": reason})
     try:
@@ -86,7 +86,7 @@ class _ProgressPrinter:
             f"{failure.plan_file} failed in {failure.rate}, so a fix needs "
             f"{pluralize(needed, 'passing run')}"
         )
-        if not failure.is_measured:
+        if needed > MANY_RUNS:
             command = shlex.join([executable_name(), "shrink", str(failure.run_dir)])
             echo_progress(f"To need fewer, first run `{command}` with the build that failed.")
 
