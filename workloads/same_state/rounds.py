@@ -207,6 +207,7 @@ class StateRounds:
             difference,
             requests=case.requests,
             request_texts=tuple(map(dialect.format_request, case.requests)),
+            request_kinds=tuple(map(dialect.name_request, case.requests)),
             ops=tuple(call.invoke.index for call in case.calls),
             cause=cause,
         )

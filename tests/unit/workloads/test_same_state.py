@@ -11,9 +11,14 @@ import pytest
 
 from tests.support.fakes.journaled_store import JournaledStore
 from tests.support.seeds import Seeds
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.properties.same_state import SameStateChecker
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_built_plan, load_plan
+from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.history.op import observation
+from weaklink.harness.interfaces.same_state import DIFFERENCE_F
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
@@ -147,6 +152,19 @@ def test_requests_in_a_file_become_part_of_the_plan(tmp_path: Path) -> None:
     requests.write_text("name: same-state\nrequests:\n  - {f: write, kye: 1}\n")
     with pytest.raises(PlanError, match=r"requests\.yaml:3"):
         load_plan(tmp_path / "plan.yaml")
+
+
+@pytest.mark.parametrize(
+    ("kinds", "causes"), [(["push", "seal"], ["seal"]), (["push"], ["seal", None])]
+)
+def test_difference_without_a_cause_is_reported_unless_another_explains_it(
+    kinds: list[str], causes: list[str | None]
+) -> None:
+    common = {"path": "a", "part": "a", "node": "n2", "reference": "n1", "expected": 1, "actual": 2}
+    differences = [{**common, "request_kinds": kinds}, {**common, "cause": "seal"}]
+    history = History([observation(DIFFERENCE_F, difference) for difference in differences])
+    result = SameStateChecker().check(history, UnlimitedBudget())
+    assert [finding.identity.get("request") for finding in result.findings] == causes
 
 
 def test_entries_of_a_case_do_not_depend_on_those_of_others() -> None:
