@@ -6,9 +6,12 @@ so that each gets its share of the run's time.
 
 from __future__ import annotations
 
-from collections import Counter
+import heapq
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import count
+from operator import itemgetter
 from random import Random
+from string import ascii_lowercase
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -37,6 +40,9 @@ from weaklink.nemesis.scenarios.two_groups import lose_memory, stall_group
 
 CHECK_TIME_MS = 100  # About how long the checks after an episode take.
 CRASHES_PER_OTHER_FAULT = 2  # Among brief episodes. A crash makes a node recover from its files.
+LONG_EPISODE = 2  # In failovers.
+BRIEF_TASK_PROBABILITY = 0.2  # Such an episode's fault is likely to interrupt the tasks.
+TURNS_PER_RUN = 1000  # Each run starts the rotation of the scenarios at another place.
 SLOW_PACE_PROBABILITY = 0.2  # Timeouts of a second or so expire only at that pace.
 SLOW_NETWORK_PROBABILITY = 0.25
 TRIGGER_WAIT = 3  # In failovers, after a follow-up scenario's other faults.
@@ -65,20 +71,48 @@ EpisodeDraw = Callable[[LiveCluster, Random, int, str], DrawnEpisode]
 def fill_run(
     cluster: LiveCluster, shares: Mapping[EpisodeDraw, float], seed: int, rng: Random
 ) -> Iterator[ComponentSpec]:
-    """Yield the faults of about as many episodes as fit into the run, with their tasks."""
-    used_ms = dict.fromkeys(shares, 0.0)
-    counts = Counter[EpisodeDraw]()
-    while cluster.traits.kinds and (start_ms := sum(used_ms.values())) < cluster.length_ms:
-        draw = min(shares, key=lambda draw: used_ms[draw] / shares[draw])
-        number = counts.total() + 1
-        episode = draw(cluster, rng, 1000 * seed + counts[draw], f"e{number}")
-        total_ms = episode.length_ms + cluster.traits.failover_ms + CHECK_TIME_MS
-        counts[draw] += 1
-        used_ms[draw] += total_ms
-        if episode.faults:
-            tasks = cluster.sample_tasks(rng, start_ms, start_ms + total_ms, episode.length_ms)
-            faults = [*episode.faults, *tasks, *cluster.background]
-            yield from name_episode(f"{episode.name}-{number}", faults)
+    """Yield the faults of about as many episodes as fit into the run, with their tasks.
+
+    An episode waits for its tasks, so most of these are put off until a long one, in which they
+    take no extra time.
+    """
+    if not cluster.traits.kinds:
+        return
+    streams = [
+        _space_episodes(cluster, draw, share, letter, seed, rng)
+        for letter, (draw, share) in zip(ascii_lowercase, shares.items(), strict=False)
+    ]
+    time_ms = 0.0
+    tasks_since_ms = 0.0
+    for number, (_, episode) in enumerate(heapq.merge(*streams, key=itemgetter(0)), 1):
+        if time_ms >= cluster.length_ms:
+            return
+        time_ms += _estimate_total_ms(cluster, episode)
+        if not episode.faults:
+            continue
+        faults = list(episode.faults)
+        is_long = episode.length_ms >= LONG_EPISODE * cluster.traits.failover_ms
+        if is_long or rng.random() < BRIEF_TASK_PROBABILITY:
+            faults += cluster.sample_tasks(rng, tasks_since_ms, time_ms, episode.length_ms)
+            tasks_since_ms = time_ms
+        yield from name_episode(f"{episode.name}-{number}", [*faults, *cluster.background])
+
+
+def _space_episodes(
+    cluster: LiveCluster, draw: EpisodeDraw, share: float, prefix: str, seed: int, rng: Random
+) -> Iterator[tuple[float, DrawnEpisode]]:
+    """Yield episodes for ever, each with a due time, so that they fill their `share` of a run."""
+    start_ms = 0.0
+    for number in count():
+        episode = draw(cluster, rng, TURNS_PER_RUN * seed + number, f"{prefix}{number + 1}")
+        period_ms = _estimate_total_ms(cluster, episode) / share
+        yield start_ms + period_ms * rng.random(), episode
+        start_ms += period_ms
+
+
+def _estimate_total_ms(cluster: LiveCluster, episode: DrawnEpisode) -> float:
+    """Return about how long an episode takes, with the recovery and the checks."""
+    return episode.length_ms + cluster.traits.failover_ms + CHECK_TIME_MS
 
 
 def name_episode(name: str, faults: Sequence[ComponentSpec]) -> list[ComponentSpec]:

@@ -77,12 +77,12 @@ class LiveRunKind(Enum):
 # The share of a run's time for each kind of episode. Brief ones test the most recoveries.
 EPISODE_SHARES: dict[LiveRunKind, dict[episodes.EpisodeDraw, float]] = {
     LiveRunKind.MIXED: {
-        episodes.draw_brief: 0.5,
-        episodes.draw_follow_up: 0.2,
-        episodes.draw_production: 0.2,
+        episodes.draw_brief: 0.6,
+        episodes.draw_follow_up: 0.15,
+        episodes.draw_production: 0.15,
         episodes.draw_recurring: 0.1,
     },
-    LiveRunKind.BUSY: {episodes.draw_busy: 0.55, episodes.draw_brief: 0.45},
+    LiveRunKind.BUSY: {episodes.draw_busy: 0.5, episodes.draw_brief: 0.5},
     LiveRunKind.TWO_GROUPS: {episodes.draw_two_groups: 0.9, episodes.draw_brief: 0.1},
 }
 CATCH_UP_SHARE = 0.5  # In a run with crash points. The rest is for brief episodes.
