@@ -182,7 +182,7 @@ def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
 def test_run_finished_out_of_order_is_reported_after_interrupt(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    def interrupt(execute: Any, tasks: Any, jobs: int, timeout_s: Any) -> Iterator[Any]:
+    def interrupt(execute: Any, tasks: Any, *options: Any) -> Iterator[Any]:
         _, second = tasks
         yield 1, second, execute(second)
         raise KeyboardInterrupt
