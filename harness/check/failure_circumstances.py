@@ -23,12 +23,7 @@ from weaklink.harness.results.circumstances import Circumstances
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.nemesis.recorded.episodes import find_episodes
-from weaklink.nemesis.recorded.intervals import (
-    LEADING_ROLES,
-    FaultInterval,
-    find_fault_intervals,
-    parse_role_report,
-)
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES, FaultInterval, find_fault_intervals
 
 # A node is new in its role if it reported it this close to the failure. A program's role is polled,
 # so the report may come after the first requests that it served in that role.
@@ -129,13 +124,15 @@ def _find_role(history: History, node: NodeId, time: Nanos) -> str:
     role = ""
     is_new = False
     for op in history.observations("role"):
-        report = parse_role_report(op)
-        if report is None or op.node != node or report[0] == role:
+        if op.node != node or not op.value or not isinstance(op.value, list):
+            continue
+        reported = str(op.value[0])  # A program may have roles of its own.
+        if reported == role:
             continue
         if op.time > time + ROLE_CHANGE_MARGIN:
             break
-        is_leading = report[0] in LEADING_ROLES
+        is_leading = reported in LEADING_ROLES
         if op.time <= time or (is_leading and role not in LEADING_ROLES):
             is_new = bool(role) and is_leading and op.time >= time - ROLE_CHANGE_MARGIN
-            role = report[0]
+            role = reported
     return f"new {role}" if is_new else role

@@ -43,11 +43,11 @@ def find_in_run(system: dict[str, Any], *nemesis: dict[str, Any]) -> Circumstanc
         (1900, "at a new leader"),  # The next poll of its role has not happened yet.
         (2100, "at a new leader"),
         (3900, "at a leader"),
-        (4100, "at a follower"),
+        (4100, "at a witness"),
     ],
 )
 def test_node_is_named_by_its_role_at_the_time(time_ms: int, node: str) -> None:
-    roles = [(0, "follower"), (2000, "leader"), (4000, "follower")]
+    roles = [(0, "follower"), (2000, "leader"), (4000, "witness")]
     history = History(
         [
             Op(index, reported_ms * MS, WATCH, INFO, "role", [role, index], node="n1")
