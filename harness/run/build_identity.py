@@ -22,7 +22,6 @@ from weaklink.harness.base.project_imports import resolve_module_name
 from weaklink.harness.build.build import RunnableTest
 from weaklink.harness.build.describe.plan_info import is_named_after_file
 from weaklink.harness.build.seeded_bugs import bugs_in_plan
-from weaklink.harness.drivers.live.processes.child_env import child_environment
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import System, all_node_ids, is_import_path
@@ -99,6 +98,9 @@ def _list_programs(plan: Plan, system: System) -> Iterator[Path]:
 
 
 def _locate_program(name: str, packages: tuple[str, ...]) -> Path:
+    # It imports asyncio, which a simulated run does not need.
+    from weaklink.harness.drivers.live.processes.child_env import child_environment
+
     installed = Installation(packages).find_program(name) if packages else None
     return Path(installed or shutil.which(name, path=child_environment()["PATH"]) or name)
 
