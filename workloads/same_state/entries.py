@@ -25,7 +25,7 @@ def split_dump(dump: Any, numbers: Collection[int]) -> dict[int, dict[str, Any]]
     a list that have the number in one of their own fields.
 
     >>> split_dump({"users": {"u730000001": 5}, "rows": [[730000001, "x"]]}, [730000001])
-    {730000001: {'users/u{case}': 5, 'rows': [[730000001, 'x']]}}
+    {730000001: {'rows': [[730000001, 'x']], 'users/u{case}': 5}}
     """
     entries: dict[int, dict[str, Any]] = {}
 

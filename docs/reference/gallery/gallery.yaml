@@ -778,6 +778,7 @@ codes_without_graph:
   - recovery-not-observed
   - outage-after-corruption
   - replicas-diverged
+  - state-differs
   - forbidden-log-line
   - assertion-failed
   - unreachable-reached

@@ -230,7 +230,7 @@ def shrink(run: str, max_time: str | None, results_dir: Path) -> int:
 @define_command(
     "weaklink verify latest",
     "weaklink verify latest --set system.version=3.5.9",
-    "git bisect run weaklink verify latest --build make",
+    "weaklink verify latest --build make",
 )
 @run_argument
 @click.option(
