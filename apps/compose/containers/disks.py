@@ -59,12 +59,12 @@ class ContainerDisks(ExternalDisks):
         self, member: ClusterMember, action: DiskAction, node_faults: NodeFaults
     ) -> ActionResult:
         """Fill a node's volumes, or free them. The evidence is what the node logged meanwhile."""
-        project = self._hosts.project
         is_heal = isinstance(action, HealDisk) and action.fault == DISK_FULL
         if not (self._hosts.fills_disks and (is_heal or isinstance(action, FillDisk))):
             return ActionResult(
                 False, "containers support only the disk fault `fill-disk` of a plan"
             )
+        project = self._hosts.project
         volumes = project.list_disks([action.node])
         if not volumes:
             return ActionResult(False, f"{action.node} has no volume that could be filled")
