@@ -29,10 +29,8 @@ from weaklink.harness.report.text.verdicts import AUXILIARY_CHECKS
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans import generate_plan
-from weaklink.harness.search.random_plans.experience import Experience
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.actions import ClusterView, Role
-from weaklink.nemesis.catalog import PROGRAM_FAULTS
 from weaklink.nemesis.faults.network import PartitionOptions, partition_fault
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
@@ -398,9 +396,7 @@ def test_replacement_that_leaves_no_majority_is_refused(nodes: int) -> None:
 @pytest.mark.slow
 def test_generated_replacements_leave_a_majority() -> None:
     bases = [make_plan(system="etcd", driver="live", nodes=nodes) for nodes in (2, 3)]
-    # A search tries a fault that has never taken effect again and again.
-    experience = Experience(applied_faults=frozenset(PROGRAM_FAULTS) - {"replace"})
-    plans = [generate_plan(bases, seed, experience=experience) for seed in range(100)]
+    plans = [generate_plan(bases, seed) for seed in range(100)]
     sizes = {plan.nodes for plan in plans for fault in plan.nemesis if fault.name == "replace"}
     assert min(sizes) == 3
 
