@@ -115,7 +115,9 @@ class GeneratorBuilder:
     def build(self) -> gen.Generator:
         """Return the generator of the whole run."""
         ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
-        if self._plan.has_episodes and final_reads is not None:
+        # Without a service sequence, clients may wait for each other, as at a barrier.
+        has_sequence = self._built.workload.service_sequence is not None
+        if self._plan.has_episodes and has_sequence and final_reads is not None:
             final_reads = limit_pending(MAX_PENDING_READS, final_reads)
         check = self._create_service_check()
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))

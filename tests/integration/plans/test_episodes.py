@@ -349,3 +349,8 @@ def test_no_episode_starts_after_the_deadline_of_a_search() -> None:
     result, _ = run(replace(plan, episode_deadline=MS))
     assert (result.episodes.finished, result.episodes.planned) == (1, 4)
     assert result.exit_code == EXIT_OK
+
+
+def test_clients_that_wait_for_each_other_all_finish_after_the_episodes() -> None:
+    keys = {"system": "zookeeper", "workload": "zookeeper-barrier", "concurrency": 60}
+    assert run(make_plan(PAUSE, PAUSE | {"episode": "again"}, **keys))[0].exit_code == EXIT_OK
