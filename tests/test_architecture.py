@@ -456,6 +456,7 @@ EXTERNAL_PHRASES = {
     ("harness/results/error_findings.py", "runtime error"),  # Go.
     ("apps/compose/containers/project.py", "already exists"),  # containerd.
     ("systems/databases/sql/session.py", "is not available"),  # PostgreSQL, about an extension.
+    ("systems/databases/redis/command_generator.py", "no such"),  # Redis, about a missing key.
     ("apps/intercept/protocols/sql.py", "repeatable read"),  # An SQL statement of a service.
     ("apps/intercept/protocols/sql.py", "FOR UPDATE"),
     ("apps/intercept/protocols/sql.py", "ON CONFLICT"),
