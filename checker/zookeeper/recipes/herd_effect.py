@@ -17,8 +17,10 @@ from weaklink.checker.base.op_queries import (
 from weaklink.checker.base.violation import Violation, format_process, result_from_violations
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 MIN_ACQUIRES = 20  # With fewer acquires, the mean is not meaningful.
 MAX_SHOWN_WAKEUPS = 8
@@ -104,7 +106,8 @@ class LockMessageCountChecker:
 
     Requests and watch events count, but replies do not. If `lock_kind` is "simple", there must be
     1.5 n^2 + 0.5 n messages, and if it is "scalable", 6 n - 3. docs/benchmarks/herd-effect.md
-    derives each term. The verdict is unknown unless every client acquired and released the lock.
+    derives each term. The verdict is unknown unless every client acquired and released the lock,
+    or if faults may explain another number.
     """
 
     name = "messages"
@@ -131,6 +134,13 @@ class LockMessageCountChecker:
                 f"is {MESSAGE_COUNT_FORMULAS[self._lock_kind]} for n = {n}"
             )
             return CheckResult(Verdict.VALID, None, data)
+        if find_fault_intervals(history):
+            gap = Gap(
+                GapCode.CHECK_SKIPPED,
+                "the lock's messages were not counted, because faults change their number",
+                "Run this workload without faults.",
+            )
+            return CheckResult(Verdict.VALID, None, data, gaps=(gap,))
         message = (
             f"{n} clients that each got the {self._lock_kind} lock once needed {requests} "
             "requests and "

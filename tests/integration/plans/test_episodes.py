@@ -354,3 +354,10 @@ def test_no_episode_starts_after_the_deadline_of_a_search() -> None:
 def test_clients_that_wait_for_each_other_all_finish_after_the_episodes() -> None:
     keys = {"system": "zookeeper", "workload": "zookeeper-barrier", "concurrency": 60}
     assert run(make_plan(PAUSE, PAUSE | {"episode": "again"}, **keys))[0].exit_code == EXIT_OK
+
+
+def test_count_of_messages_accuses_no_lock_that_had_faults() -> None:
+    keys = {"system": "zookeeper", "workload": "zookeeper-herd", "concurrency": 60}
+    result, _ = run(make_plan(ISOLATE | {"targets": "leader", "duration": "2s"}, **keys))
+    assert result.exit_code == EXIT_UNKNOWN
+    assert [gap.code for gap in result.results["messages"].gaps] == ["check-skipped"]
