@@ -56,11 +56,6 @@ class ProgramBuild(Struct, frozen=True, omit_defaults=True):
         """Return whether both builds have a digest, and it differs."""
         return bool(self.digest and other.digest) and self.digest != other.digest
 
-    def list_changed_programs(self, earlier: ProgramBuild) -> list[str]:
-        """Return the paths of the programs whose contents were not in an earlier build."""
-        known = set(earlier.programs.values())
-        return [path for path, digest in self.programs.items() if digest not in known]
-
 
 def shorten_hash(text: str) -> str:
     """Abbreviate a commit or a digest. A saved one is untrusted, so anything else gives ""."""

@@ -42,12 +42,12 @@ def test_digest_depends_on_the_contents_of_a_program_and_not_on_its_name() -> No
     Path("kv-copy").write_text("one")
     first = identify_command("./kv")
     assert identify_command("./kv-copy").has_same_programs(first)
-    assert identify_command("./kv-copy").list_changed_programs(first) == []
+    assert identify_command("./kv-copy").programs == {"kv-copy": first.programs["kv"]}
 
     Path("kv").write_text("another")
     rebuilt = identify_command("./kv")
     assert rebuilt.has_other_programs(first)
-    assert rebuilt.list_changed_programs(first) == ["kv"]
+    assert rebuilt.programs["kv"] != first.programs["kv"]
 
 
 def test_digest_covers_the_modules_that_a_script_imports() -> None:
@@ -59,7 +59,9 @@ def test_digest_covers_the_modules_that_a_script_imports() -> None:
     assert identify_command("python3", "server.py") == first
 
     Path("log.py").write_text("import server  # Edited.\n")
-    assert identify_command("python3", "server.py").list_changed_programs(first) == ["log.py"]
+    edited = identify_command("python3", "server.py")
+    assert edited.has_other_programs(first)
+    assert [path for path, _ in edited.programs.items() - first.programs.items()] == ["log.py"]
 
 
 def test_missing_program_is_neither_the_same_nor_different() -> None:
