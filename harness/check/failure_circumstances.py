@@ -126,7 +126,7 @@ def _find_role(history: History, node: NodeId, time: Nanos) -> str:
     for op in history.observations("role"):
         if op.node != node or not op.value or not isinstance(op.value, list):
             continue
-        reported = str(op.value[0])  # A program may have roles of its own.
+        reported = str(op.value[0])  # A program may have custom roles.
         if reported == role:
             continue
         if op.time > time + ROLE_CHANGE_MARGIN:

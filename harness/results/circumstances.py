@@ -23,7 +23,7 @@ from weaklink.harness.results.fix_tracker import compute_chance_of_absence
 # The chance that an unchanged bug misses all its accepted circumstances. It causes a false alarm
 # only if the bug also occurs in others in the same campaign, which is much rarer.
 MAX_CHANCE_OF_REPLACEMENT = 0.05
-# The chance that any of an unchanged bug's frequencies differs so much.
+# The chance that any of an unchanged bug's frequencies is reported as changed.
 MAX_CHANCE_OF_OTHER_FREQUENCY = 0.01
 # Thousands of runs would detect the small shifts that any change to a program causes.
 MIN_FREQUENCY_RATIO = 2
@@ -196,7 +196,7 @@ def _list_frequencies(before: Occurrences, now: Occurrences) -> Iterator[_Freque
 
 
 def _describe_other_frequency(frequencies: Sequence[_Frequency]) -> str:
-    """Describe the clearest change, if it is significant among so many comparisons (Bonferroni)."""
+    """Describe the clearest change, if it is significant after the Bonferroni correction."""
     changed = [frequency for frequency in frequencies if frequency.is_large_change]
     clearest = min(changed, key=lambda frequency: frequency.chance, default=None)
     if clearest is None or clearest.chance * len(frequencies) >= MAX_CHANCE_OF_OTHER_FREQUENCY:

@@ -1,7 +1,7 @@
 """Find out which build of a system a run is about to test.
 
 The programs are the files that the nodes' commands name, or the source of state machines. A Python
-file brings along the modules beside it that it imports. Other files that a program loads, such as
+file brings along the adjacent modules that it imports. Other files that a program loads, such as
 shared libraries, are not covered, and neither is what only a remote host has.
 """
 
@@ -106,7 +106,7 @@ def _locate_program(name: str, packages: tuple[str, ...]) -> Path:
 
 
 def _add_imported_modules(programs: Iterable[Path]) -> list[Path]:
-    """Return `programs`, followed by the modules and packages that they import from beside them."""
+    """Return `programs`, followed by the adjacent modules and packages that they import."""
     paths = list(dict.fromkeys(path.absolute() for path in programs))
     for path in paths:  # The list grows.
         if path.suffix != ".py" or not os.path.isfile(path):

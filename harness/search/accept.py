@@ -165,7 +165,7 @@ def _create_entry(
     """Record what was seen of a failure. `previous` has the configurations that did not run."""
     entry = CampaignFailure(signature=failure.signature, cell=failure.cell, reason=reason)
     if runs.failed.get(failure.signature) and failure.signature not in runs.occurrences:
-        return entry  # This is an unknown verdict beside a violation, or the results are older.
+        return entry  # This is an unknown verdict next to a violation, or the results are older.
     seen = {one.configuration: one for one in previous.seen} if previous else {}
     seen |= {one.configuration: one for one in runs.list_occurrences(failure.signature)}
     build = runs.build

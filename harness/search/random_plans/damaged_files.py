@@ -94,7 +94,7 @@ def _is_instance(glob: str, other: str) -> bool:
 
 def _narrow_glob(declared: str, globs: Sequence[str]) -> list[str]:
     """Return the `globs` that match only files which `declared` does, or else `declared` itself."""
-    if set(declared) & set("?["):  # These would mistake a `*` for one character.
+    if set(declared) & set("?["):  # These would match a `*` as one character.
         return [declared]
     return [glob for glob in globs if fnmatchcase(glob, declared)] or [declared]
 

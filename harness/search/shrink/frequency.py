@@ -4,7 +4,7 @@ Each candidate runs with new seeds. A run without the failure makes the candidat
 fails many times in a row. The candidate that has cost the least for its failures runs next, so most
 of the time goes to the one that shows the failure soonest.
 
-Those runs chose the plan, so they overstate its rate. `measure_rate` therefore starts anew.
+Those runs chose the plan, so they overstate its rate. `measure_rate` therefore uses new runs.
 """
 
 from __future__ import annotations
