@@ -55,7 +55,7 @@ docs: .venv/ready-docs
 	@echo "open build/site/index.html"
 
 reference: .venv/ready-dev
-	$(BIN)/weaklink schema >docs/reference/plan.schema.json
+	$(BIN)/weaklink schema >docs/generated/plan.schema.json
 	$(BIN)/python -m docs.site.write_references
 
 gallery: .venv/ready-dev
@@ -69,7 +69,7 @@ night: .venv/ready-dev
 	@$(TESTS) --night $(BUDGET) --basetemp results/night
 
 claims: .venv/ready-dev
-	@$(BIN)/python -m bench.papers --table docs/benchmarks/papers.md
+	@$(BIN)/python -m bench.papers --table docs/generated/papers.md
 
 format: .venv/ready-dev
 	$(BIN)/ruff check --fix . ; $(BIN)/ruff format .

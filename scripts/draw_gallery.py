@@ -1,6 +1,6 @@
 """Draw the gallery of anomalies, and write its pages. `make gallery` runs this module.
 
-docs/reference/gallery/gallery.yaml lists the pictures. Each comes from a simulated run or a history
+docs/generated/gallery/gallery.yaml lists the pictures. Each comes from a simulated run or a history
 file, through the code that draws a run's anomalies. To redraw only some, pass their names:
 `python -m scripts.draw_gallery two-lock-holders transaction-G1a`.
 """
@@ -37,8 +37,8 @@ from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 
 ROOT = Path(__file__).parents[1]
-INDEX_PAGE = ROOT / "docs/reference/gallery.md"
-DIRECTORY = ROOT / "docs/reference/gallery"
+INDEX_PAGE = ROOT / "docs/generated/gallery.md"
+DIRECTORY = ROOT / "docs/generated/gallery"
 HISTORIES = "docs/examples/anomalies"
 MARKER = "<!-- `make gallery` generates the rest of this page from gallery.yaml. -->"
 REPLICA_PLOTS = (ELEMENTS_PLOT, STATES_PLOT)
@@ -132,7 +132,7 @@ class Example(Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def picture(self) -> Picture:
         name = self.kind.replace(TRANSACTION_PREFIX, "transaction-")
-        return Picture(f"docs/reference/gallery/pictures/{name}.svg", self.kind, self.source)
+        return Picture(f"docs/generated/gallery/pictures/{name}.svg", self.kind, self.source)
 
 
 class Picture(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,4 +1,4 @@
-"""Draw the partition shapes of docs/reference/faults.md.
+"""Draw the partition shapes of docs/faults.md.
 
 Each picture shows the links that the real `partition` fault cuts. To update the pictures, run
 `python scripts/draw_partitions.py`.
@@ -18,7 +18,7 @@ from weaklink.nemesis.actions import ClusterView, DirectedLink, DropLinks
 from weaklink.nemesis.faults.network import PartitionOptions, partition_fault
 from weaklink.nemesis.targets import parse_targets
 
-OUTPUT_DIRECTORY = Path(__file__).parents[1] / "docs/reference/partitions"
+OUTPUT_DIRECTORY = Path(__file__).parents[1] / "docs/images/partitions"
 NODES = ("n1", "n2", "n3", "n4", "n5")
 SHAPES: dict[str, dict[str, Any]] = {
     "node": {"targets": "n1"},

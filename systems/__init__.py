@@ -27,7 +27,7 @@ REGISTRY: dict[str, str] = {
 # Those of them that consist of Weaklink's own state machines, and start no program of the user.
 STATE_MACHINE_SYSTEMS = frozenset({"toy", "raft", "zookeeper", "craq"})
 
-# Third-party systems (docs/reference/databases.md). They run as programs, and few can be simulated.
+# Third-party systems (docs/databases.md). They run as programs, and few can be simulated.
 EXTERNAL_SYSTEMS: dict[str, str] = {
     "zookeeper-server": "weaklink.systems.databases.zookeeper.server:ApacheZooKeeperSystem",
     "etcd": "weaklink.systems.databases.etcd.server:EtcdSystem",

@@ -548,7 +548,7 @@ def find_unexplained_handlers(source: str) -> list[int]:
 
 
 def test_discarded_broad_exceptions_have_a_stated_reason() -> None:
-    """See docs/explanation/verdict-rules.md for the reasons that are acceptable."""
+    """See docs/verdicts.md for the reasons that are acceptable."""
     found = {path: find_unexplained_handlers(path.read_text()) for path in FILES}
     assert {path: lines for path, lines in found.items() if lines} == {}
 

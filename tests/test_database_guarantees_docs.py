@@ -21,7 +21,7 @@ from weaklink.harness.interfaces.features import Feature, group_by_step
 from weaklink.harness.interfaces.guarantees import SafeValues, SettingRange
 from weaklink.harness.interfaces.system import SystemCapabilities
 
-PAGE = ROOT / "docs/reference/database-guarantees.md"
+PAGE = ROOT / "docs/generated/database-guarantees.md"
 MARKER = "<!-- tests/test_database_guarantees_docs.py generates the rest of this page. -->\n"
 
 

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.support.manual import read_section
 from tests.support.paths import TREES, list_tracked_files
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.maelstrom_plan import MaelstromFlags, plan_from_flags
@@ -35,6 +36,12 @@ APPS = ROOT / "apps"  # These tests also pass if it has been removed.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+TUTORIALS = {  # Page -> heading of its tutorial.
+    "getting-started.md": "Getting started",
+    "guided-tour.md": "A guided tour of Raft, ZooKeeper and CRAQ",
+    "test-your-store.md": "Test your key-value store",
+    "adapters.md": "Add a database adapter",
+}
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
 # Commands whose output depends on the machine.
@@ -247,8 +254,8 @@ def test_listings_equal_their_files() -> None:
 
 
 def test_every_tutorial_says_whether_it_needs_a_clone() -> None:
-    for page in (page for page in PAGES if page.parent.name == "tutorials"):
-        introduction = page.read_text().partition("\n## ")[0]
+    for page, title in TUTORIALS.items():
+        introduction = read_section(page, title).partition("\n##")[0]
         assert "need a clone of the repository" in introduction, page
 
 

@@ -127,11 +127,11 @@ def test_table_cells_are_escaped() -> None:
 
 
 def test_navigation_has_all_pages_in_the_order_of_the_home_page(tmp_path: Path) -> None:
-    (tmp_path / "docs/how-to").mkdir(parents=True)
-    for name in "abc":
-        (tmp_path / f"docs/how-to/{name}.md").touch()
-    navigation = pages.format_navigation(tmp_path, "[C](how-to/c.md#top), [gone](how-to/d.md)")
-    assert re.findall(r"/docs/how-to/(\w)", navigation) == ["c", "a", "b"]
+    (tmp_path / "docs").mkdir()
+    for name in ("a", "b", "c", "README"):
+        (tmp_path / f"docs/{name}.md").touch()
+    navigation = pages.format_navigation(tmp_path, "[C](c.md#top), [gone](d.md)")
+    assert re.findall(r"/docs/(\w)", navigation) == ["c", "a", "b"]
 
 
 def test_checked_in_references_are_current() -> None:

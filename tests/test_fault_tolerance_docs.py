@@ -16,7 +16,7 @@ from weaklink.nemesis.catalog import CUSTOM, FAULT_ALIASES, get_fault_type
 from weaklink.nemesis.faults import REGISTRY
 from weaklink.nemesis.scenarios.tolerated_faults import DISK_LOSSES
 
-PAGE = ROOT / "docs/reference/fault-tolerance.md"
+PAGE = ROOT / "docs/generated/fault-tolerance.md"
 START = "<!-- Generated from the systems' declarations by tests/test_fault_tolerance_docs.py. -->\n"
 END = "<!-- End of the generated part. -->\n"
 MODES: dict[str, dict[str, Any]] = {

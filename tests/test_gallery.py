@@ -62,8 +62,8 @@ def test_gallery_has_no_unused_files() -> None:
 @pytest.mark.parametrize(
     ("page", "example"),
     [
-        ("docs/tutorials/guided-tour.md", "docs/tutorials/guided-tour/leader.yaml"),
-        ("docs/how-to/transactions.md", f"{HISTORIES}/transactions.jsonl"),
+        ("docs/guided-tour.md", "docs/examples/leader.yaml"),
+        ("docs/transactions.md", f"{HISTORIES}/transactions.jsonl"),
     ],
 )
 def test_illustration_is_drawn_from_the_example_on_its_page(page: str, example: str) -> None:
@@ -71,14 +71,14 @@ def test_illustration_is_drawn_from_the_example_on_its_page(page: str, example: 
 
 
 def test_guided_tour_shows_the_commands_that_draw_its_pictures() -> None:
-    page = ROOT / "docs/tutorials/guided-tour.md"
+    page = ROOT / "docs/guided-tour.md"
     text = page.read_text(encoding="utf-8")
     by_path = {ROOT / picture.path: picture for picture in GALLERY.pictures}
     shown = re.findall(r"(?m)^(.*?) +#.*\n```\n\n!\[.*\]\((.*\.svg)\)$", text)
     assert len(shown) == text.count(".svg)")
     for command, link in shown:
         source = by_path[(page.parent / link).resolve()].source
-        assert command == source.format_command().replace("docs/tutorials/guided-tour/", "")
+        assert command == source.format_command().replace("docs/examples/", "")
 
 
 @pytest.mark.slow

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.paths import ROOT
+from tests.support.manual import read_section
 from weaklink.harness.base import input_limits
 from weaklink.harness.plan import env_files, fuzz_options, matrix, schema
 from weaklink.harness.replay import bundle
@@ -10,7 +10,7 @@ from weaklink.harness.results import run_directory
 
 
 def test_table_has_the_limits_of_the_code() -> None:
-    lines = (ROOT / "docs/reference/input-limits.md").read_text().splitlines()
+    lines = read_section("installation.md", "Limits on input").splitlines()
     rows = [line.split("|")[-2].strip() for line in lines if line.startswith("|")]
     assert rows[2:] == [
         f"{input_limits.MAX_YAML_BYTES >> 20} MB",

@@ -16,5 +16,5 @@ def test_every_named_shape_has_a_picture() -> None:
 @pytest.mark.parametrize("name", SHAPES)
 def test_reference_shows_the_current_picture(name: str) -> None:
     assert (OUTPUT_DIRECTORY / f"{name}.svg").read_text() == draw_partition(SHAPES[name])
-    page = (ROOT / "docs/reference/faults.md").read_text(encoding="utf-8")
-    assert f"(partitions/{name}.svg)" in page
+    page = (ROOT / "docs/faults.md").read_text(encoding="utf-8")
+    assert f"(images/partitions/{name}.svg)" in page

@@ -1,6 +1,6 @@
 """Jepsen's Kafka workload: clients send messages to logs, and poll the logs assigned to them.
 
-A client receives `send`, `poll` and `assign`, as docs/reference/workloads.md defines them. On a
+A client receives `send`, `poll` and `assign`, as docs/workloads.md defines them. On a
 system that has list transactions instead, each log is a list, and an offset is an index.
 """
 

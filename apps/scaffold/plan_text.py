@@ -23,11 +23,11 @@ _HEADER = f"""\
 """
 _COMMAND_HELP = """\
 # {client} is the port to listen on, {address} the address, and {data} a directory that
-# survives a kill. All keys are described in docs/reference/programs.md."""
+# survives a kill. All keys are described in docs/programs.md."""
 _SERVICE_OPTIONS = """\
       # environment: {DATABASE_URL: "{db}"}  # your shell's variables are not inherited
       # healthcheck: {get: /health}  # by default, it is ready once it accepts connections
-    # db: postgres  # see docs/reference/services.md
+    # db: postgres  # see docs/programs.md
     # setup: {command: [./migrate], environment: {DATABASE_URL: "{db}"}, oneshot: true}
   timeout: 5s  # per operation
 """
@@ -43,7 +43,7 @@ properties:
     eventually: {{get: "/{BLANK}/{{create.id}}", value_path: name, expect: "{{create.name}}"}}
 """
 _SERVICE_FAULTS = """\
-nemesis:  # see docs/reference/faults.md
+nemesis:  # see docs/faults.md
   - {fault: kill, targets: api, interval: 5s}  # use `pause` if the data is only in memory
 thresholds: {min_ok_ops_during_faults: 0}  # no other replica serves requests during a fault
 """
@@ -57,9 +57,9 @@ _CLUSTER_TEST = f"""\
   timeout: 5s  # per operation
 nodes: 3
 
-workload: register  # checks linearizability; see docs/reference/workloads.md
+workload: register  # checks linearizability; see docs/workloads.md
 
-nemesis:  # see docs/reference/faults.md
+nemesis:  # see docs/faults.md
   - {{fault: kill, targets: quorum-safe, interval: 4s}}  # a majority stays up
   - {{fault: partition, targets: quorum-safe, interval: 4s}}
 """

@@ -103,7 +103,7 @@ def _format_faults(
     faults += [f"kill, targets: {target}"]
     faults += [f"pause, targets: {servers[0] + '.one' if servers else target}"]
     faults += [f"kill, targets: {service.name}.one" for service in services if service != entry]
-    yield "nemesis:  # see docs/reference/faults.md"
+    yield "nemesis:  # see docs/faults.md"
     for index, fault in enumerate(faults):
         yield f"  - {{fault: {fault}, at: {2 + index * _FAULT_SPACING_S}s, duration: 3s}}"
     if servers:

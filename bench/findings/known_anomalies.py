@@ -1,7 +1,7 @@
 """Reproduce known anomalies in real systems, and record how reliably they appear.
 
 This runs the bundled plans for real systems, and appends one line per run to known_anomalies.tsv.
-The tables in docs/findings/ are generated from all recorded runs.
+The tables in docs/ and apps/docs/ are generated from all recorded runs.
 
     python -m bench.findings.known_anomalies [--minutes 30] [--jobs 2] [PLAN...]
 
@@ -245,7 +245,7 @@ def find_tables() -> dict[Path, str]:
     """Return the text of each table of results, by the page that contains it."""
     tables = {}
     for root in list_bundled_roots():
-        for page in sorted(root.parent.glob("docs/findings/*.md")):
+        for page in sorted(root.parent.glob("docs/*/*.md")):
             if table := re.search(rf"{re.escape(TABLE_HEADER)}(\|.*\n)+", page.read_text()):
                 tables[page] = table[0]
     return tables

@@ -2,7 +2,7 @@
 # Show, without Weaklink, that Mnesia repairs its schema by renaming a file that it has not synced.
 # RabbitMQ cannot start if a second power failure then empties that file.
 #
-# This needs `erl` and `strace` on the PATH. See docs/findings/bugs-found.md.
+# This needs `erl` and `strace` on the PATH. See docs/bugs-found.md.
 
 directory=$(mktemp -d)
 trap 'rm -rf "$directory"' EXIT

@@ -1,6 +1,6 @@
 """Show, without Weaklink, that a NATS server serves an incomplete stream after one bit flips.
 
-This needs `nats-server` and `ip` on the PATH, and nats-py. See docs/findings/bugs-found.md.
+This needs `nats-server` and `ip` on the PATH, and nats-py. See docs/bugs-found.md.
 
     unshare -rn python bench/findings/nats_damaged_files.py {block,snapshot,none}
 """

@@ -1,7 +1,7 @@
 """Show, without Weaklink, that NATS drops an encrypted stream after a crash at a new block.
 
 This script kills a server, and adds the empty file that a crash just after the creation of a block
-leaves. It needs nats-py. See docs/findings/bugs-found.md.
+leaves. It needs nats-py. See docs/bugs-found.md.
 
     python bench/findings/nats_encrypted_block.py [PATH_OF_NATS_SERVER]
 """

@@ -1,6 +1,6 @@
 """Show, without Weaklink, that a single NATS server forgets confirmed acknowledgments in a crash.
 
-This needs nats-py. See docs/findings/bugs-found.md.
+This needs nats-py. See docs/bugs-found.md.
 
     python -m bench.findings.nats_forgotten_acks [PATH_OF_NATS_SERVER]
 """

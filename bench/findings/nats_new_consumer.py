@@ -5,7 +5,7 @@ then publishes one message for it. Nothing is consumed, so the stream should kee
 There are no faults. The script varies how many clients create the same consumer at once, and how
 long they wait before they publish.
 
-This needs `ip` on the PATH, and nats-py. See docs/findings/bugs-found.md.
+This needs `ip` on the PATH, and nats-py. See docs/bugs-found.md.
 
     unshare -rn python bench/findings/nats_new_consumer.py [PATH_OF_NATS_SERVER]
 """

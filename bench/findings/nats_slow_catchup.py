@@ -1,6 +1,6 @@
 """Show, without Weaklink, that a former leader of a NATS stream needs minutes to catch up.
 
-This needs `nats-server` and `ip` on the PATH, and nats-py. See docs/findings/bugs-found.md.
+This needs `nats-server` and `ip` on the PATH, and nats-py. See docs/bugs-found.md.
 
     unshare -rn python bench/findings/nats_slow_catchup.py
 """

@@ -38,7 +38,7 @@ from msgspec import Struct
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".jsonl")
-PAGE_PATH = ROOT / "docs/findings/scoreboard.md"
+PAGE_PATH = ROOT / "docs/generated/scoreboard.md"
 GRAPH_DIRECTORY = PAGE_PATH.with_suffix("")
 RESULTS_DIRECTORY = ROOT / "results/scoreboard"
 RUNS_PER_PLAN = 5

@@ -1,4 +1,4 @@
-# The rows of docs/findings/scoreboard.md. scoreboard.py describes the fields.
+# The rows of docs/generated/scoreboard.md. scoreboard.py describes the fields.
 - plan: postgres-12-write-skew
   database: PostgreSQL
   version: "12.3"

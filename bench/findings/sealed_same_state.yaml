@@ -7,7 +7,7 @@
 # - a replica, or a reloaded AOF or RDB, differs from the primary, or the server crashes or refuses to load
 #   while it replicates or reloads;
 # - the project's cases, prototypes, docs and repository do not mention that fix;
-# - conda-forge lists an affected version (docs/reference/versions.md).
+# - conda-forge lists an affected version (docs/databases.md).
 # Fixes that need a separate module or a corrupted file are outside the rule, as are those of cluster topology.
 #
 # Limits: no entry was reproduced, and no version was installed. `evidence` says why the version is taken to

@@ -1,6 +1,6 @@
 """Show, without Weaklink, that SeaweedFS's Kafka gateway mixes up offsets after a restart.
 
-This needs `weed` and `ip` on the PATH, and confluent-kafka. See docs/findings/bugs-found.md.
+This needs `weed` and `ip` on the PATH, and confluent-kafka. See docs/bugs-found.md.
 
     unshare -rn python bench/findings/seaweedfs_offsets.py [--no-restart]
 """

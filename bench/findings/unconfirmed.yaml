@@ -1,6 +1,6 @@
 # Failures of real systems that appeared in runs, and whose cause nothing has confirmed. None was
 # reproduced without Weaklink, so each may also be a fault of Weaklink, of a plan or of the machine.
-# Confirmed bugs are in docs/findings/bugs-found.md.
+# Confirmed bugs are in docs/bugs-found.md.
 - system: MariaDB 10.11.19 with Galera
   failure: >-
     After a kill among schema changes, `mariadbd --wsrep-recover` found its position, and then hung

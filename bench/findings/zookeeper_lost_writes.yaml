@@ -1,5 +1,5 @@
 # The two partitions leave n1 a few writes behind when n3 is isolated.
-# The failure is rare; see docs/findings/bugs-found.md.
+# The failure is rare; see docs/bugs-found.md.
 system: zookeeper-server
 driver: live
 hosts: namespaces

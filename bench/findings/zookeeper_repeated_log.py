@@ -3,7 +3,7 @@
 Three servers run on loopback, and a client keeps writing. One follower is killed and restarted
 until its synchronization fails (ZOOKEEPER-4394) and it logs transactions a second time.
 
-This needs kazoo, Java and Debian's libzookeeper-java. See docs/findings/bugs-found.md.
+This needs kazoo, Java and Debian's libzookeeper-java. See docs/bugs-found.md.
 """
 
 from __future__ import annotations

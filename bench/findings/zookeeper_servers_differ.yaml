@@ -1,5 +1,5 @@
 # A generated plan in which the servers of ZooKeeper 3.8.0 diverged.
-# The failure is rare; see docs/findings/bugs-found.md.
+# The failure is rare; see docs/bugs-found.md.
 system: zookeeper-server
 driver: live
 hosts: namespaces

@@ -57,7 +57,7 @@ def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
         note="The counts include requests and watch events, but not replies. The unmodified "
         "recipes run on three simulated servers, or on one for n = 1,000, which does "
         "not affect the counts. Every count equals its formula exactly; "
-        "docs/benchmarks/herd-effect.md explains each term.",
+        "docs/generated/papers/herd-effect.md explains each term.",
         data=counts,
     )
 

@@ -212,8 +212,9 @@ def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
             require_evidence(torn_count > 0, "no lock holder saw a partial update"),
         ),
         note="The experiment `lock-counts` covers more clients, and "
-        "docs/benchmarks/herd-effect.md derives the message counts. To test atomicity, the lock "
-        "holder makes three writes, and crashes partway through them in one of seven critical "
+        "docs/generated/papers/herd-effect.md derives the message counts. To test atomicity, "
+        "the lock holder makes three writes, and crashes partway through them in one of seven "
+        "critical "
         "sections.",
     )
 

@@ -3,7 +3,7 @@
     python -m bench.performance.history_formats
     python -m bench.performance.history_formats --only "^register: (EDN|CSV)" --repeats 1
 
-docs/benchmarks/measurements.md has the results. The exit code is 1 if a verdict is wrong.
+docs/measurements.md has the results. The exit code is 1 if a verdict is wrong.
 """
 
 from __future__ import annotations

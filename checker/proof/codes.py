@@ -2,7 +2,7 @@
 
 Codes and identifying fields are stored in failure signatures, so changing one makes known failures
 appear as new. All other texts may be reworded. `make reference` writes this table to
-docs/reference/codes.md. The kinds of `transaction-anomaly` are in `transaction_rules`.
+docs/generated/codes.md. The kinds of `transaction-anomaly` are in `transaction_rules`.
 """
 
 from __future__ import annotations
@@ -158,7 +158,7 @@ class FindingCode(BaseFindingCode):
         identifying_fields=("fault",),
         meaning=(
             "The fault was requested, but could not be applied, or [reached only some of its "
-            "targets](faults.md#concurrent-faults)."
+            "targets](../faults.md#concurrent-faults)."
         ),
         remedy=(
             "Correct the fault's `targets`, or see what this machine lacks with `weaklink doctor`."
@@ -177,7 +177,7 @@ class FindingCode(BaseFindingCode):
         identifying_fields=("fault",),
         meaning=(
             "The fault was applied, but affected nothing, or some connections [bypassed "
-            "it](network.md#if-namespaces-are-unavailable)."
+            "it](../hosts.md#if-namespaces-are-unavailable)."
         ),
         remedy=(
             "Aim the fault at nodes and links that the workload uses, or increase its `duration`.\n"
@@ -220,8 +220,8 @@ class FindingCode(BaseFindingCode):
         "latency-too-high",
         identifying_fields=("operation", "phase", "bound"),
         meaning=(
-            "Too many requests were slower than [a limit](performance.md#limits) allows, or were "
-            "not served."
+            "Too many requests were slower than [a limit](../experiments.md#limits) allows, or "
+            "were not served."
         ),
     )
     THROUGHPUT_TOO_LOW = Rule(
@@ -232,7 +232,7 @@ class FindingCode(BaseFindingCode):
     OUTAGE_TOO_LONG = Rule(
         "outage-too-long",
         identifying_fields=("operation", "phase"),
-        meaning="An [outage](checkers.md#outages) lasted longer than the plan's `max_outage`.",
+        meaning="An [outage](../verdicts.md#outages) lasted longer than the plan's `max_outage`.",
     )
     LIMIT_NOT_MEASURED = Rule(
         "limit-not-measured",
@@ -273,8 +273,8 @@ class FindingCode(BaseFindingCode):
         "write-without-effect",
         identifying_fields=("after_faults",),
         meaning=(
-            "In [the service check](recovery.md), a write was acknowledged, but no read ever "
-            "reflected it."
+            "In [the service check](../verdicts.md#recovery), a write was acknowledged, but no "
+            "read ever reflected it."
         ),
         label="ignored write",
     )
@@ -302,14 +302,14 @@ class FindingCode(BaseFindingCode):
         "recovery-not-observed",
         meaning=(
             "Requests were still failing at the end of the run, but [that does not prove a "
-            "violation](recovery.md#time-limits)."
+            "violation](../verdicts.md#time-limits)."
         ),
     )
     OUTAGE_AFTER_CORRUPTION = Rule(
         "outage-after-corruption",
         meaning=(
             "Requests were still failing at the end of the run, which a node that [refuses damaged "
-            "files](faults.md#verdicts-after-corruption) may explain."
+            "files](../faults.md#verdicts-after-corruption) may explain."
         ),
     )
     REPLICAS_DIVERGED = Rule(

@@ -17,7 +17,7 @@ from weaklink.harness.base.package_codes import PACKAGE_CODES, SavedCode
 
 
 class GapCode(StrEnum):
-    """Identifies a kind of gap. docs/reference/codes.md describes each of them."""
+    """Identifies a kind of gap. docs/generated/codes.md describes each of them."""
 
     # Runs
     CHECK_SKIPPED = "check-skipped"

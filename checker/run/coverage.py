@@ -1,6 +1,6 @@
 """Check that a run tested the system during its faults and episodes.
 
-docs/explanation/what-a-pass-means.md states the rules.
+docs/verdicts.md states the rules.
 """
 
 from __future__ import annotations

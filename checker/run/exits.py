@@ -1,6 +1,6 @@
 """Judge the exit of a node: one ordered table, in which the first rule that applies decides.
 
-docs/explanation/verdict-rules.md gives the reason for each rule. The live driver calls `judge_exit`
+docs/verdicts.md gives the reason for each rule. The live driver calls `judge_exit`
 during a run, and `node_crashes.py` calls it on the facts that the driver has recorded.
 """
 

@@ -1,6 +1,6 @@
 """Check a run against the plan's limits on latency, throughput and outages.
 
-docs/reference/performance.md states the semantics.
+docs/experiments.md states the semantics.
 """
 
 from __future__ import annotations

@@ -67,7 +67,7 @@ class LostWritesChecker:
     defines it. The final reads of all nodes must still agree on the element.
 
     If only nodes that were still catching up are wrong about an element, the verdict is unknown.
-    docs/reference/checkers.md defines that, under "Replicas that lag".
+    docs/verdicts.md defines that, under "Replicas that lag".
 
     The result's `data` counts elements over all keys:
 

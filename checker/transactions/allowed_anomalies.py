@@ -2,7 +2,7 @@
 
 Ignoring an anomalous read would also hide whatever else is wrong with it: a list that contains an
 element twice may be stale too. Each function here therefore gives up only the one guarantee that
-its anomaly breaks. docs/reference/isolation-levels.md states the resulting semantics.
+its anomaly breaks. docs/transactions.md states the resulting semantics.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ def format_api_reference() -> str:
         _format_directive(cls.__module__, cls.__name__) for cls in find_returned_types()
     ]
     return "\n\n".join(
-        block for title, blocks in sections.items() if blocks for block in (f"## {title}", *blocks)
+        block for title, blocks in sections.items() if blocks for block in (f"### {title}", *blocks)
     )
 
 

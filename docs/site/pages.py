@@ -11,18 +11,14 @@ from docs.site.api_reference import format_api_reference
 HOME_PAGE = "docs/README"
 # Title in the sidebar -> glob of the pages, relative to the repository.
 SECTIONS = {
-    "Tutorials": "docs/tutorials/**/*.md",
-    "How-to guides": "docs/how-to/**/*.md",
-    "Reference": "docs/reference/**/*.md",
-    "Explanation": "docs/explanation/**/*.md",
-    "Findings": "docs/findings/**/*.md",
-    "Benchmarks": "docs/benchmarks/**/*.md",
+    "Manual": "docs/*.md",
+    "Generated pages": "docs/generated/**/*.md",
     "Applications": "apps/docs/README.md",
     "Project": "*.md",
 }
 # The pages about applications are nested below this one, if they are present.
 APPS_HOME_PAGE = "apps/docs/README"
-API_PAGE = "docs/reference/api"
+API_PAGE = "docs/python"
 GENERATED_MARKER = "<!-- generated: the site replaces the rest of this page -->"
 
 
@@ -52,7 +48,8 @@ def format_navigation(root: Path, home_text: str) -> str:
     """
     blocks = []
     for title, pattern in SECTIONS.items():
-        if pages := _sort_by_links(root.glob(pattern), root / "docs", home_text):
+        paths = set(root.glob(pattern)) - {root / f"{HOME_PAGE}.md"}
+        if pages := _sort_by_links(paths, root / "docs", home_text):
             blocks.append(_format_contents(root, title, pages))
     return "\n".join(blocks)
 

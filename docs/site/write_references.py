@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[2]
 MARKER = "<!-- `make reference` generates the rest of this page from the code. -->"
 _CHAPTERS_WITH_COMMON_ROWS = {"plan-keys.md": ("Systems", "Workloads", "Faults")}
 _CODES_BY_PAGE = {
-    ROOT / "docs/reference/codes.md": "weaklink.checker.proof.codes:FindingCode",
+    ROOT / "docs/generated/codes.md": "weaklink.checker.proof.codes:FindingCode",
     ROOT / "apps/docs/reference/codes.md": "weaklink.apps.codes:AppFindingCode",
 }
 # Modules read the registrations when they are imported, so this needs a new interpreter.
@@ -46,14 +46,16 @@ def render_pages() -> dict[Path, str]:
     harness_references = json.loads(output)
     contents = {}
     for name, complete in generate_references().items():
-        page = f"docs/reference/{name}"
+        page = f"docs/generated/{name}"
         base, base_link = harness_references[name], f"../../../{page}"
         additions = format_additions(complete, base, base_link)
         for chapter in _CHAPTERS_WITH_COMMON_ROWS.get(name, ()):
             base = move_common_rows(base, chapter)
         contents[ROOT / page] = link_repeated_rows(base)
         if additions:
-            contents[ROOT / "apps" / page] = link_repeated_rows(additions, base, base_link)
+            contents[ROOT / "apps/docs/reference" / name] = link_repeated_rows(
+                additions, base, base_link
+            )
     return {
         path: f"{_read_introduction(path)}{MARKER}\n\n{text}\n" for path, text in contents.items()
     }

@@ -1,6 +1,6 @@
 """Find the figures that show a plan's clients and their placement, and not the system's ability.
 
-docs/reference/matrices.md states the semantics, under "What limits a figure".
+docs/experiments.md states the semantics, under "What limits a figure".
 """
 
 from __future__ import annotations

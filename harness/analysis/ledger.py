@@ -1,7 +1,7 @@
 """The ledger of a history: each request, with its node, its stage and its outcome.
 
 Latency, throughput, outages, `limits`, thresholds and the verdict on recovery are queries on the
-ledger, so they agree about every request. docs/reference/performance.md defines the outcomes.
+ledger, so they agree about every request. docs/experiments.md defines the outcomes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Compute the latency, throughput and message counts of each phase and operation of a run.
 
-docs/reference/performance.md states the semantics.
+docs/experiments.md states the semantics.
 """
 
 from __future__ import annotations

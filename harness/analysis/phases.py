@@ -1,6 +1,6 @@
 """Divide a run into phases, and assign its requests to them.
 
-docs/reference/performance.md states the semantics.
+docs/experiments.md states the semantics.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Tell a replica that is only behind from one that has settled on other data.
 
-docs/reference/checkers.md defines the rule, under "Replicas that lag".
+docs/verdicts.md defines the rule, under "Replicas that lag".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The stable codes of errors. docs/reference/codes.md describes each of them."""
+"""The stable codes of errors. docs/generated/codes.md describes each of them."""
 
 from enum import StrEnum
 

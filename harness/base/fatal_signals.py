@@ -1,6 +1,6 @@
 """Tell from a process's exit status whether it died of a fatal signal.
 
-The rules that use this are under "Crashes" in docs/reference/checkers.md.
+The rules that use this are under "Crashes" in docs/verdicts.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The limits on the size of input files. docs/reference/input-limits.md lists them for users.
+"""The limits on the size of input files. docs/installation.md lists them for users.
 
 Each is far above what real files need. Input past a limit is refused before it takes much time or
 memory.

@@ -11,7 +11,7 @@ from weaklink.harness.base.package_codes import PACKAGE_CODES, SavedCode
 
 
 class NoteCode(StrEnum):
-    """Identifies a kind of note. docs/reference/codes.md describes each of them."""
+    """Identifies a kind of note. docs/generated/codes.md describes each of them."""
 
     STOPPED_EARLY = "stopped-early"
     EVENT_LIMIT_REACHED = "event-limit-reached"

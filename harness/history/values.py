@@ -1,4 +1,4 @@
-"""The equality of the values and keys in a history, as docs/reference/histories.md defines it.
+"""The equality of the values and keys in a history, as docs/history-formats.md defines it.
 
 Python's `==` does not fit that definition: it merges 1, 1.0 and True, and it distinguishes lists
 from tuples and NaN from itself. Readers, models and checkers therefore compare by `value_key`.

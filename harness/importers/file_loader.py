@@ -268,7 +268,7 @@ def detect_format(data: bytes, source: str) -> str:
     if _SPANS_FILE_START.match(data):
         raise HistoryError(
             f"{source}:1: OpenTelemetry spans are not supported. Convert them to CSV or JSON, "
-            "with one row for each operation; see docs/how-to/check-history.md",
+            "with one row for each operation; see docs/check-a-history.md",
             path=source,
             line=1,
         )

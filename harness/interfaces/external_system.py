@@ -2,7 +2,7 @@
 
 An adapter subclasses `ExternalSystem` and implements two methods, `launch` and `open_client`. It
 declares its properties in the structs of external_settings.py, and adds features by implementing
-the optional protocols of external_protocols.py. See docs/how-to/adapter.md.
+the optional protocols of external_protocols.py. See docs/adapters.md.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def _find_problem(value: str, saved_field: str | None, saved_plan: str) -> str:
     if saved_field:
         return (
             f"`{saved_field}` is saved with the run. Use it only where a plan may use a secret "
-            "(see docs/reference/plans.md#secrets)"
+            "(see docs/plans.md#secrets)"
         )
     lines = [line for line in map(str.strip, value.splitlines()) if is_redactable(line)]
     if not lines:

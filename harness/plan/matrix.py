@@ -1,4 +1,4 @@
-"""Expand a plan's `matrix` into cells. docs/reference/matrices.md states the rules.
+"""Expand a plan's `matrix` into cells. docs/experiments.md states the rules.
 
 An override that names a dimension, such as `--set nodes=5`, selects that value. A cell is loaded by
 selecting a value of every dimension, which is also what its reproduction command does.

@@ -1,4 +1,4 @@
-"""Decide which environment variables are secrets. docs/reference/plans.md states the rules."""
+"""Decide which environment variables are secrets. docs/plans.md states the rules."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ class GitHubClient:
         for name in ("GITHUB_REPOSITORY", "GITHUB_TOKEN"):
             if not os.environ.get(name):
                 message = f"--upload-images and --issues need the environment variable {name}"
-                raise UserError(f"{message}: see docs/how-to/github-actions.md")
+                raise UserError(f"{message}: see docs/nightly.md")
         api_url = os.environ.get("GITHUB_API_URL", "https://api.github.com")
         self._http = httpx.Client(
             base_url=f"{api_url}/repos/{os.environ['GITHUB_REPOSITORY']}/",

@@ -389,7 +389,7 @@ def describe_skipped_runs(results_dir: Path) -> str:
     age = "an older" if max(versions) < OLDEST_FORMAT else "another"
     return (
         f"skipped {pluralize(len(versions), 'run')} in {results_dir} that {age} version of "
-        "Weaklink saved (see docs/reference/codes.md#results-from-other-versions)"
+        "Weaklink saved (see docs/generated/codes.md#results-from-other-versions)"
     )
 
 

@@ -3,7 +3,7 @@
 A signature names a symptom, which another bug may share. An acceptance therefore counts the
 circumstances of the failure, and each later campaign compares its own counts with those. Even an
 unchanged bug occurs in new circumstances now and then, so a difference counts only if chance does
-not explain it. docs/how-to/fuzzing.md#what-an-acceptance-covers has the rules.
+not explain it. docs/nightly.md#what-an-acceptance-covers has the rules.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Resolve a target to directed links, for network faults and triggers.
 
-The semantics are under "Selecting nodes and links" in docs/reference/faults.md. As in Jepsen, a
+The semantics are under "Selecting nodes and links" in docs/faults.md. As in Jepsen, a
 *grudge* maps each node to the senders whose messages to it are affected.
 """
 

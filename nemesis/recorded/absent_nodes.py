@@ -1,6 +1,6 @@
 """Find the programs that a fault took out of their cluster, and when.
 
-docs/reference/faults.md defines what this excuses, under "membership".
+docs/faults.md defines what this excuses, under "membership".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Find which nodes had damaged files, and when.
 
-docs/reference/faults.md defines what this excuses, under "File corruption".
+docs/faults.md defines what this excuses, under "File corruption".
 """
 
 from __future__ import annotations

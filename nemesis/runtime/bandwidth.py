@@ -1,6 +1,6 @@
 """Share limited bandwidth among messages. The simulator and the proxy both use this model.
 
-docs/reference/plans.md states the semantics. In short:
+docs/plans.md states the semantics. In short:
 
 - A connection is one direction between two nodes, or between a node and one client. It transmits
   one message at a time, in order, and queues the others without limit.

@@ -1,6 +1,6 @@
 """Execute nemesis operations concurrently, for any driver and without I/O.
 
-Only related work waits (see "Concurrent faults" in docs/reference/faults.md):
+Only related work waits (see "Concurrent faults" in docs/faults.md):
 
 - An operation is planned once the earlier ones that the nemesis calls related have completed.
 - An action is applied once no other action is in progress on its node, or on the network's rules.

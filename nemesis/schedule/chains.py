@@ -1,6 +1,6 @@
 """Start the faults that follow other faults, and tell them which nodes those affected.
 
-The semantics are under "Chains of faults" in docs/reference/faults.md.
+The semantics are under "Chains of faults" in docs/faults.md.
 """
 
 from __future__ import annotations

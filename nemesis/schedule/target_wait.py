@@ -1,6 +1,6 @@
 """Make an injection wait for its target, by repeating an attempt that found nothing to act on.
 
-The semantics are under "When a target is unavailable" in docs/reference/faults.md. A generator
+The semantics are under "When a target is unavailable" in docs/faults.md. A generator
 cannot see the cluster, so it tries again after each event that may have provided the target.
 """
 

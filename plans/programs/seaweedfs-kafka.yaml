@@ -3,7 +3,7 @@ description: >
   Clients send messages through the experimental Kafka gateway of SeaweedFS 4.18, and poll them. The
   gateway is killed once, while the broker and the storage keep running. Afterwards, consumers get
   other messages at the offsets that producers were given, and their polls keep timing out.
-  See docs/findings/bugs-found.md.
+  See docs/bugs-found.md.
 system:
   services:
     gateway:

@@ -1,6 +1,6 @@
 """The combinators with which a custom `Workload` schedules its operations.
 
-The names follow Jepsen's `jepsen.generator`. docs/how-to/python-api.md describes them.
+The names follow Jepsen's `jepsen.generator`. docs/python.md describes them.
 """
 
 from weaklink.harness.generator import (

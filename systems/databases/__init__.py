@@ -1,4 +1,4 @@
-"""Adapters for third-party databases. See docs/reference/databases.md.
+"""Adapters for third-party databases. See docs/databases.md.
 
 Each database has a package with these modules, as far as it needs them:
 

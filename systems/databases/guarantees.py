@@ -2,7 +2,7 @@
 
 Each database declares its guarantees in a pure function of its options and size. A declaration
 follows the manual, not the behavior of a release: a known bug is no reason to exclude a fault.
-docs/reference/database-guarantees.md is generated from the declarations.
+docs/generated/database-guarantees.md is generated from the declarations.
 """
 
 from __future__ import annotations

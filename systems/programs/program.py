@@ -1,4 +1,4 @@
-"""The system `program`: any program, described entirely by the plan (docs/reference/programs.md).
+"""The system `program`: any program, described entirely by the plan (docs/programs.md).
 
 Strings in its options may contain placeholders. A node has `{node}` (n1), `{number}` (1), `{data}`
 (a directory that survives a kill), `{address}`, and the name of each port that it must listen on

@@ -1,4 +1,4 @@
-"""The options of the system `program`. docs/reference/programs.md describes them."""
+"""The options of the system `program`. docs/programs.md describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The options of the system `services`. docs/reference/services.md describes them."""
+"""The options of the system `services`. docs/programs.md describes them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Check the message cost of locks and counters under contention.
 
-See docs/benchmarks/herd-effect.md.
+See docs/generated/papers/herd-effect.md.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class LockMessageCountChecker:
     """Checks the exact number of messages when n clients contend for a lock once each.
 
     Requests and watch events count, but replies do not. If `lock_kind` is "simple", there must be
-    1.5 n^2 + 0.5 n messages, and if it is "scalable", 6 n - 3. docs/benchmarks/herd-effect.md
+    1.5 n^2 + 0.5 n messages, and if it is "scalable", 6 n - 3. docs/generated/papers/herd-effect.md
     derives each term. The verdict is unknown unless every client acquired and released the lock,
     or if faults may explain another number.
     """
@@ -174,8 +174,8 @@ class CounterRetryChecker:
     Each attempt is a getData and a setData. An attempt fails only if another client's setData comes
     between the two, and one setData fails each client at most once. The k-th increment therefore
     costs at most one attempt for each of the n - k unfinished clients. The actual number depends on
-    timing; docs/benchmarks/herd-effect.md has measurements. The verdict is unknown unless every
-    increment succeeded.
+    timing; docs/generated/papers/herd-effect.md has measurements. The verdict is unknown unless
+    every increment succeeded.
     """
 
     name = "retries"

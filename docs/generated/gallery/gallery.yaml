@@ -5,7 +5,7 @@ families:
     title: Registers and versions
     introduction: >
       A register holds one value, and a read must return the value that was written last. These
-      anomalies violate [linearizability](../../explanation/linearizability.md), or a bound on
+      anomalies violate [linearizability](../../check-a-history.md#linearizability), or a bound on
       staleness.
     examples:
       - kind: real-time-conflict
@@ -223,7 +223,7 @@ families:
     introduction: >
       Each row of these graphs is a transaction, with its reads and writes of the keys that matter.
       An arrow joins the two that force an order, and has the number of the sentence that explains it. [Isolation
-      levels](../isolation-levels.md) says which level forbids which anomaly.
+      levels](../../transactions.md#transaction-isolation-levels-and-anomalies) says which level forbids which anomaly.
     examples:
       - kind: transaction-anomaly/lost-update
         title: Lost update
@@ -650,7 +650,7 @@ families:
   - page: workloads
     title: Jepsen's and Maelstrom's workloads
     introduction: >
-      Each of [these workloads](../workloads.md#jepsens-workloads) has a checker of its own, which
+      Each of [these workloads](../../workloads.md#jepsens-workloads) has a checker of its own, which
       looks for a few specific anomalies.
     examples:
       - kind: bank-wrong-total
@@ -732,25 +732,25 @@ families:
 
 # The pictures of other pages, which show the same commands.
 illustrations:
-  - path: docs/tutorials/guided-tour/raft-stale-leader.svg
+  - path: docs/images/guided-tour/raft-stale-leader.svg
     kind: real-time-conflict
-    source: {command: run, plan: docs/tutorials/guided-tour/leader.yaml, set: [system.bug=reads-without-round]}
-  - path: docs/tutorials/guided-tour/chain-early-ack.svg
+    source: {command: run, plan: docs/examples/leader.yaml, set: [system.bug=reads-without-round]}
+  - path: docs/images/guided-tour/chain-early-ack.svg
     kind: real-time-conflict
     source: {command: run, plan: demo-craq, set: [system.apportioned=false, system.bug=ack-early, *no_invariants]}
-  - path: docs/tutorials/guided-tour/craq-dirty-read.svg
+  - path: docs/images/guided-tour/craq-dirty-read.svg
     kind: real-time-conflict
     source: {command: run, plan: demo-craq, set: [system.bug=clean-without-query, *no_invariants]}
-  - path: docs/tutorials/guided-tour/craq-new-tail.svg
+  - path: docs/images/guided-tour/craq-new-tail.svg
     kind: real-time-conflict
     source: {command: run, plan: craq-kill-tail, set: [system.bug=promote-keeps-dirty, *no_invariants]}
-  - path: docs/tutorials/guided-tour/split-brain.svg
+  - path: docs/images/guided-tour/split-brain.svg
     kind: real-time-conflict
     source: {command: run, plan: toy-split-brain}
-  - path: docs/tutorials/guided-tour/craq-old-tail.svg
+  - path: docs/images/guided-tour/craq-old-tail.svg
     kind: real-time-conflict
     source: {command: run, plan: demo-craq, set: [system.bug=no-lease, *no_invariants]}
-  - path: docs/how-to/transaction-graph.svg
+  - path: docs/images/transaction-graph.svg
     kind: transaction-anomaly/lost-update
     source: {command: check, history: transactions.jsonl, model: 'list-append:snapshot-isolation'}
 

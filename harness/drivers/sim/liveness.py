@@ -1,6 +1,6 @@
 """Check that a simulated system makes progress whenever its `LivenessRule` says that it must.
 
-The semantics are in docs/reference/fault-tolerance.md. The check only observes: it sends no
+The semantics are in docs/generated/fault-tolerance.md. The check only observes: it sends no
 request, and a violation does not end the run.
 """
 

@@ -48,7 +48,7 @@ from weaklink.systems import get_system_traits
 MAX_NODES = 9
 REQUEST_TIMEOUT = "3s"  # Interactive use allows a longer wait than a test.
 USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
-    "program": "PLAN.yaml (see docs/tutorials/test-your-store.md)",
+    "program": "PLAN.yaml (see docs/test-your-store.md)",
     "maelstrom": "maelstrom --set system.bin=./node",
 }
 

@@ -73,7 +73,7 @@ def _pip_package(name: str, package: str) -> Prerequisite:
 
 ROOT = Prerequisite("root", REMOTE_ROOT_HINT)
 NON_ROOT = Prerequisite("non-root", NON_ROOT_HINT)
-NAMESPACE_HINT = "see docs/reference/network.md for how to enable namespaces, with or without root"
+NAMESPACE_HINT = "see docs/hosts.md for how to enable namespaces, with or without root"
 IP = _apt_package("ip", "iproute2")
 NFT = _apt_package("nft", "nftables")
 SHIMS = _apt_package("shims", "gcc", "libc6-dev")

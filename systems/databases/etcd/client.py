@@ -40,7 +40,7 @@ robustness reports (harness/importers/etcd_report.py):
   response, so the operation is ok.
 - follow: watches for WATCH_DURATION_S, or until the connection breaks, and returns the responses.
 
-A request is never retried or sent to another node. docs/reference/databases.md lists the outcome of
+A request is never retried or sent to another node. docs/databases.md lists the outcome of
 each error.
 """
 
@@ -123,7 +123,7 @@ class EtcdClient:
         """Perform an operation on etcd, and return its ok, fail or info completion.
 
         An error gives `fail` if the operation is a read or certainly had no effect, and `info`
-        otherwise. See docs/reference/databases.md.
+        otherwise. See docs/databases.md.
         """
         handler = getattr(self, f"_{op.f.replace('-', '_')}")
         only_reads = is_read(op, READ_OPERATIONS)

@@ -6,7 +6,7 @@
 - add, remove and elements use the collection `element`, which has one document per element.
 
 These are the default requests. spellings.py has the alternatives.
-docs/reference/databases.md says how errors are recorded.
+docs/databases.md says how errors are recorded.
 """
 
 from __future__ import annotations

@@ -106,7 +106,7 @@ class NatsClient:
         }
 
     async def invoke(self, op: Op) -> Op:
-        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/databases.md."""
         spellings = self._spellings.start_operation(op)
         completion = await self._attempt(op, spellings)
         for _ in range(self._options.retries):

@@ -5,7 +5,7 @@ module starts and administers the servers. client.py performs the operations, in
 spellings.py lists, and tasks.py has the maintenance tasks.
 
 `sync_interval` is how long a node may leave acknowledged data unsynced. With `always`, it syncs
-before it acknowledges. docs/reference/databases.md lists the outcome of each error.
+before it acknowledges. docs/databases.md lists the outcome of each error.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ Operations use the durable queue "q<key>":
 
 Only basic.get can report an empty queue, because a consumer cannot tell it from an unavailable one.
 After any error the client closes its connection, so that the broker requeues its messages. Requests
-are never retried. docs/reference/databases.md lists the outcome of each error.
+are never retried. docs/databases.md lists the outcome of each error.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class RabbitMQClient:
         self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:
-        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/databases.md."""
         spellings = self._brokers.spellings.start_operation(op)
         async with self._lock:
             if self._idle_task:

@@ -3,7 +3,7 @@
 Like the official clients, a client asks the sentinels for the primary, and stays there until the
 connection is lost or the server replies with an error. An operation that names a node goes to that
 node. A request is sent again only if the server replied that it did not run: after an aborted
-WATCH, or for a script that the server has not loaded. docs/reference/databases.md lists the outcome
+WATCH, or for a script that the server has not loaded. docs/databases.md lists the outcome
 of each error.
 
 Without the options `spellings` and `client`:
@@ -178,7 +178,7 @@ class RedisSentinelClient:
         self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:
-        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/databases.md."""
         spellings = self._spellings.start_operation(op)
         async with self._lock:
             completion = await self._invoke(op, spellings)

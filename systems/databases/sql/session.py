@@ -3,7 +3,7 @@
 COMMIT is sent as a separate statement, so any earlier error is a definite failure. An error during
 COMMIT is a definite failure only if the database documents it as a rollback, and is otherwise
 indeterminate. So is any error after a call of a procedure that may have committed.
-docs/reference/databases.md lists the errors.
+docs/databases.md lists the errors.
 """
 
 from __future__ import annotations
@@ -219,7 +219,7 @@ class SqlClient:
         """Perform an operation on the database, and return its completion.
 
         An error gives `info` if a write may have been committed, and `fail` otherwise. See
-        docs/reference/databases.md.
+        docs/databases.md.
         """
         async with self._lock:
             return replace(await self._invoke(op), node=self._node)

@@ -13,7 +13,7 @@ header, and `session` is the session ID. Results for "/" omit the system znode /
 
 A client's session starts at its assigned server, and moves to another if that one becomes
 unreachable. An operation that names a node uses a session that is pinned to that node. Requests are
-never retried. docs/reference/databases.md lists the outcome of each kazoo error.
+never retried. docs/databases.md lists the outcome of each kazoo error.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class ApacheZooKeeperClient:
         """Perform an operation on ZooKeeper, and return its completion.
 
         A request that ZooKeeper rejects completes as `fail`. Without a definite reply, a read
-        completes as `fail`, and any other operation as `info`. See docs/reference/databases.md.
+        completes as `fail`, and any other operation as `info`. See docs/databases.md.
         """
         session = self._session
         if not session.is_connected:

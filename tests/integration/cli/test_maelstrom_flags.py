@@ -47,7 +47,7 @@ def test_flags_become_a_plan() -> None:
 
 def documented_exercises() -> list[str]:
     """Return the arguments of each exercise in the Gossip Glomers guide."""
-    page = ROOT / "docs/how-to/gossip-glomers.md"
+    page = ROOT / "docs/maelstrom.md"
     return re.findall(r"^\| \d.* \| `(-w .*)` \|$", page.read_text(), re.MULTILINE)
 
 

@@ -1,4 +1,4 @@
-"""Tests of external database adapters, using the example in docs/how-to/adapter.md."""
+"""Tests of external database adapters, using the example in docs/adapters.md."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.server import NatsSystem
 
 EXAMPLES = ROOT / "docs" / "examples"
-ADAPTER_GUIDE = EXAMPLES.parent / "how-to/adapter.md"
+ADAPTER_GUIDE = EXAMPLES.parent / "adapters.md"
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ def test_brokers_form_a_cluster_behind_relays(tmp_path: Path) -> None:
 
 
 def test_broker_that_misses_a_bulk_load_installs_a_snapshot(tmp_path: Path) -> None:
-    # The kill would strand messages; see docs/findings/bugs-found.md.
+    # The kill would strand messages; see docs/bugs-found.md.
     spellings = [
         spelling.name
         for spelling in RabbitMQSystem(3, RabbitMQOptions(version="4.2")).spellings.features

@@ -45,7 +45,7 @@ def test_spellings_and_tasks_change_nothing(
     if system["name"] == "galera":
         options["settings"] = {"wsrep_sync_wait": 15}
         # With a virtual column, schema changes make the server use up the machine's memory; see
-        # docs/findings/bugs-found.md. The next test covers that spelling without tasks.
+        # docs/bugs-found.md. The next test covers that spelling without tasks.
         options["spellings"] = [
             name for name in list_galera_spellings() if name != "virtual-column"
         ]

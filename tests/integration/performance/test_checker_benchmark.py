@@ -38,7 +38,7 @@ def test_a_program_without_a_verdict_neither_wins_nor_meets_a_target() -> None:
 
 
 def test_update_replaces_only_the_generated_text_of_the_page() -> None:
-    text = (ROOT / "docs/benchmarks/measurements.md").read_text()
+    text = (ROOT / "docs/measurements.md").read_text()
     updated = page.update_page(text, "new")
     assert f"{page.START_MARKER}\n\nnew\n\n{page.END_MARKER}" in updated
     generated = text.partition(page.START_MARKER)[2].partition(page.END_MARKER)[0]

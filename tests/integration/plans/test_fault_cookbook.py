@@ -15,8 +15,11 @@ from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.catalog import FAULT_ALIASES
 from weaklink.nemesis.faults import REGISTRY
 
-PAGE_PATH = "docs/how-to/fault-cookbook.md"
-PAGE = (ROOT / PAGE_PATH).read_text(encoding="utf-8")
+PAGE_PATHS = {
+    ROOT: ROOT / "docs/fault-cookbook.md",
+    ROOT / "apps": ROOT / "apps/docs/how-to/fault-cookbook.md",
+}
+PAGE = PAGE_PATHS[ROOT].read_text(encoding="utf-8")
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```yaml\n(.*?)```", re.DOTALL)
 FILES = dict(EXAMPLE_FILE.findall(PAGE))
 PROGRAM_FILE = "kvd-system.yaml"
@@ -36,7 +39,7 @@ def parse_recipe(section: str) -> Recipe:
 
 
 def load_recipes(tree: Path) -> list[Recipe]:
-    page = (tree / PAGE_PATH).read_text(encoding="utf-8")
+    page = PAGE_PATHS[tree].read_text(encoding="utf-8")
     return [parse_recipe(section) for section in page.split("\n### ")[1:]]
 
 
@@ -59,7 +62,7 @@ def test_every_fault_has_a_recipe() -> None:
     plans = "".join(recipe.plan for tree in TREES for recipe in load_recipes(tree))
     covered = set(re.findall(r"fault: ([\w-]+)", plans))
     missing = REGISTRY.keys() - FAULT_ALIASES.keys() - covered
-    assert not missing, "add a recipe to docs/how-to/fault-cookbook.md"
+    assert not missing, "add a recipe to docs/fault-cookbook.md"
 
 
 @pytest.mark.parametrize("recipe", [to_marked_param(recipe) for recipe in load_recipes(ROOT)])

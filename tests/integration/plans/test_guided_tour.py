@@ -19,7 +19,7 @@ from weaklink.harness.cli.app import app
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.run.run_plan import run_plan
 
-PAGE = (ROOT / "docs/tutorials/guided-tour.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/guided-tour.md").read_text(encoding="utf-8")
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```yaml\n(.*?)```", re.DOTALL)
 
 

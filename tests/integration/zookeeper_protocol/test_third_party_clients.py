@@ -15,6 +15,7 @@ from kazoo.protocol.serialization import SetData
 
 import weaklink
 from tests.support.cluster_plans import bundled_zookeeper_plan
+from tests.support.manual import read_section
 from tests.support.paths import ROOT
 from tests.support.zookeeper_wire import WireSession
 
@@ -131,7 +132,7 @@ def test_zkcli_creates_lists_and_keeps_a_watch_across_a_reconnect(
 
 @pytest.mark.nightly
 def test_documented_tests_pass_and_find_the_documented_bug(tmp_path: Path) -> None:
-    page = (ROOT / "docs/how-to/zookeeper-clients.md").read_text()
+    page = read_section("bundled-systems.md", "Test your ZooKeeper client code")
     for name, text in re.findall(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", page, re.M | re.S):
         (tmp_path / name).write_text(text)
     command = [sys.executable, "-B", "-m", "pytest", "-x"]

@@ -1,4 +1,4 @@
-"""An oracle for "Selecting nodes and links" in docs/reference/faults.md.
+"""An oracle for "Selecting nodes and links" in docs/faults.md.
 
 It decides for one message at a time, and shares no code with the resolver.
 """

@@ -1,4 +1,4 @@
-"""Compute a run's figures from history.jsonl, as docs/reference/performance.md defines them.
+"""Compute a run's figures from history.jsonl, as docs/experiments.md defines them.
 
 This uses none of Weaklink's code. It knows only registers, and one fault of each kind at a time.
 """

@@ -16,7 +16,7 @@ from weaklink import CheckResult, HistoryRecorder, Op, TransactionChecker, check
 from weaklink.checker.lookup import MODEL_ALIASES, list_model_names
 from weaklink.harness.base.errors import UserError
 
-LIBRARY_GUIDE = ROOT / "docs/how-to/python-api.md"
+LIBRARY_GUIDE = ROOT / "docs/python.md"
 
 USER_MODULE_SOURCE = """
 from weaklink import UNKNOWN, CasRegisterModel, CheckResult, History, Model, Op, check, load
@@ -67,7 +67,7 @@ def run_python(project: Path, *args: str) -> str:
     return completed.stdout
 
 
-def extract_example(name: str = "test_store.py") -> str:
+def extract_example(name: str = "test_history.py") -> str:
     matches = re.findall(
         rf"<!-- example: {name} -->\n```python\n(.*?)```", LIBRARY_GUIDE.read_text(), re.S
     )
@@ -77,7 +77,7 @@ def extract_example(name: str = "test_store.py") -> str:
 
 @pytest.mark.slow
 def test_doc_examples_pass_in_another_project(project: Path) -> None:
-    for name in ("test_store.py", "test_craq.py"):
+    for name in ("test_history.py", "test_craq.py"):
         (project / name).write_text(extract_example(name))
     assert "3 passed" in run_python(project, "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
@@ -87,7 +87,7 @@ def test_doc_examples_pass_in_another_project(project: Path) -> None:
 def test_user_code_type_checks_under_strict_mypy(project: Path) -> None:
     """The mypy cache is kept between runs, because analyzing the checker takes ten seconds."""
     (project / "user.py").write_text(USER_MODULE_SOURCE)
-    (project / "test_store.py").write_text(extract_example())
+    (project / "test_history.py").write_text(extract_example())
     (project / "wrong.py").write_text("import user\n\nit: int = user.check_ops(user.Light(), [])\n")
     args = ("--strict", "--cache-dir", str(ROOT / ".mypy_cache" / "library"), ".")
     with pytest.raises(AssertionError) as raised:
@@ -106,7 +106,7 @@ def test_user_code_returns_correct_verdicts(project: Path) -> None:
 
 @pytest.mark.slow
 def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> None:
-    (project / "test_store.py").write_text(extract_example())
+    (project / "test_history.py").write_text(extract_example())
     code = """
 import sys, test_store
 for late, verdict in ((False, "valid"), (True, "invalid")):

@@ -24,6 +24,7 @@ from tests.integration.cluster.test_cluster_lifecycle import (
 )
 from tests.support.cluster_plans import bundled_zookeeper_plan, two_tier_plan
 from tests.support.live.leaked_processes import find_processes
+from tests.support.manual import read_section
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import FaultError
 
@@ -51,7 +52,7 @@ def test_packet_filter_partitions_but_cannot_disrupt_requests() -> None:
 
 @pytest.mark.real
 def test_documented_tests_pass_under_xdist(tmp_path: Path) -> None:
-    page = (ROOT / "docs/how-to/pytest.md").read_text()
+    page = read_section("python.md", "Inject faults in a pytest test")
     page += (ROOT / "apps/docs/how-to/pytest.md").read_text()
     for name, text in re.findall(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", page, re.M | re.S):
         (tmp_path / name).write_text(text)

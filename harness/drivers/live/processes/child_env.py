@@ -1,7 +1,7 @@
 """The environment of every process that a run starts.
 
 A developer's shell holds credentials and the addresses of real databases, so a child process gets
-only the variables that its plan names and those listed here. docs/reference/run-isolation.md
+only the variables that its plan names and those listed here. docs/hosts.md
 documents the list.
 """
 

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.support.builders.histories import build_history, ok_op, pending_op
+from tests.support.manual import read_section
 from tests.support.paths import ROOT
 from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, Model, check
 from weaklink.checker.interface import Verdict
@@ -30,7 +31,7 @@ def account_module_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     """Write the guide's example to an importable `account.py`, and yield its directory."""
     parts = re.findall(
         r"<!-- example: account.py -->\n```python\n(.*?)```",
-        (DOCS_DIR / "how-to/custom-model.md").read_text(),
+        (DOCS_DIR / "models.md").read_text(),
         re.S,
     )
     assert len(parts) == 2
@@ -226,7 +227,10 @@ def test_one_wrong_read_has_a_small_counterexample(seed: int) -> None:
 
 
 def test_every_model_is_in_the_document_and_the_help() -> None:
-    cells = re.findall(r"^\| (`[^|]+`) \|", (DOCS_DIR / "reference/models.md").read_text(), re.M)
+    tables = "".join(
+        read_section("models.md", title) for title in ("Linearizability models", "Workloads")
+    )
+    cells = re.findall(r"^\| (`[^|]+`) \|", tables, re.M)
     rows = {name for cell in cells for name in re.findall("`(.+?)`", cell)}
     assert rows == {*MODELS, *jepsen_workload_names(), "list-append"}
     model = next(param for param in inspecting.check.params if param.name == "model")

@@ -67,7 +67,7 @@ def test_findings_of_unknown_verdicts_have_remedies() -> None:
 
 
 def test_reference_lists_each_gap() -> None:
-    page = (ROOT / "docs/reference/codes.md").read_text()
+    page = (ROOT / "docs/generated/codes.md").read_text()
     section = page.partition("\n## Gaps\n")[2].partition("\n## ")[0]
     assert sorted(re.findall(r"^\| `([a-z-]+)` \| \S", section, re.MULTILINE)) == sorted(GapCode)
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import itertools
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from tests.support.manual import read_section
 from tests.support.node_exits import make_exit
 from weaklink.checker.run.exits import RULES, ExitRule, judge_exit
 from weaklink.harness.base.durations import SECOND
@@ -138,8 +138,7 @@ def test_table_has_an_example_of_each_rule() -> None:
 
 
 def test_documentation_lists_the_rules_in_order() -> None:
-    page = Path(__file__).parents[4] / "docs/explanation/verdict-rules.md"
-    section = page.read_text().partition("## Exits of nodes")[2].partition("\n## ")[0]
+    section = read_section("verdicts.md", "Exits of nodes")
     assert re.findall(r"(?m)^\| `([a-z-]+)` \|", section) == [rule.name for rule in RULES]
 
 

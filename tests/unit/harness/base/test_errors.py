@@ -102,7 +102,7 @@ def test_every_code_is_documented() -> None:
         for code in re.findall(r'code="([^"]+)"', path.read_text())
     }
     assert invariant_codes
-    page = (ROOT / "docs/reference/codes.md").read_text()
+    page = (ROOT / "docs/generated/codes.md").read_text()
     documented = set(re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE))
     assert {*ErrorCode, *NoteCode, *OptionCode, *invariant_codes} <= documented
 

@@ -232,7 +232,7 @@ def test_errors_survive_pickling() -> None:
 
 
 def test_every_code_is_documented() -> None:
-    page = (ROOT / "docs" / "reference" / "codes.md").read_text()
+    page = (ROOT / "docs/generated/codes.md").read_text()
     assert [code for code in OptionCode if f"`{code}`" not in page] == []
 
 

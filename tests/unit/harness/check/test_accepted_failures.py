@@ -1,4 +1,4 @@
-"""Compare the acceptance of a run's failures with the rules in docs/how-to/fuzzing.md."""
+"""Compare the acceptance of a run's failures with the rules in docs/nightly.md."""
 
 from __future__ import annotations
 

@@ -94,7 +94,7 @@ def test_summary_repeats_neither_errors_nor_log_lines() -> None:
 
 
 def test_reference_lists_the_identifying_fields_of_errors() -> None:
-    page = (ROOT / "docs/reference/codes.md").read_text()
+    page = (ROOT / "docs/generated/codes.md").read_text()
     section = page.partition("### Identifying fields of an error")[2].partition("\n#")[0]
     every_field = dict.fromkeys(ErrorFields.__annotations__, "text") | {
         "exit_status": -9,

@@ -478,7 +478,7 @@ def query_role(body: str, **keys: Any) -> Any:
 
 
 def test_every_option_is_documented_in_reference() -> None:
-    page = (ROOT / "docs/reference/programs.md").read_text()
+    page = (ROOT / "docs/programs.md").read_text()
     # Words in code spans.
     documented = set(re.findall(r"\w+", " ".join(re.split("`+", page)[1::2])))
     pending: list[Any] = [ProgramOptions]

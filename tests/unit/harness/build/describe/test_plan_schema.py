@@ -26,7 +26,7 @@ from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.parser import PlanDraft, expand_matrix, read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 
-SCHEMA_FILE = ROOT / "docs" / "reference" / "plan.schema.json"
+SCHEMA_FILE = ROOT / "docs/generated/plan.schema.json"
 BASE_PLAN = {"system": "toy", "workload": "register"}
 PROGRAM = {"command": ["kv", "{client}"]}
 SECTIONS = ("system", "workload", "nemesis", "properties")
