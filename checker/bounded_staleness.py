@@ -90,7 +90,7 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import to_json_data, value_key, values_equal
-from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
+from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 OperationSeq = Sequence[Operation]
 # The index of a version, and an operation that wrote or read it.
@@ -413,7 +413,7 @@ class _KeyStalenessCheck:
             position_labels=versions,
             notes=[argument, VERSION_NOTE] if argument else [VERSION_NOTE],
         )
-        return build_anomaly(history, violation, find_fault_and_epoch_intervals(history))
+        return build_anomaly(history, violation, find_faults_and_tenures(history))
 
 
 def _find_version_order(model: Model, ops: OperationSeq, history: History) -> StateChain | None:

@@ -31,10 +31,10 @@ from weaklink.harness.history.op import WATCH, Op
 from weaklink.harness.history.values import to_json_data
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
-    find_fault_and_epoch_intervals,
     format_fault_context,
     format_faults_around_ack,
 )
+from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
 
@@ -153,7 +153,7 @@ def result_from_violations(
     anomalies: tuple[Anomaly, ...] = ()
     plottable = [violation for violation in violations if violation.is_plottable]
     if history is not None and plottable:
-        faults = find_fault_and_epoch_intervals(history)
+        faults = find_faults_and_tenures(history)
         anomalies = tuple(build_anomaly(history, violation, faults) for violation in plottable)
     first = violations[0]
     return CheckResult(

@@ -62,6 +62,7 @@ from weaklink.harness.history.micro_op_text import is_plain_op
 from weaklink.harness.history.op import INVOKE, OK
 from weaklink.harness.importers.import_assumptions import describe_assumptions
 from weaklink.harness.results import history_loader
+from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 T = TypeVar("T")
 
@@ -262,13 +263,12 @@ class HistoryCheck:
         from weaklink.harness.report.page.run_page import PAGE_FILE, write_history_page
         from weaklink.harness.report.text.warnings import RenderErrorLog
         from weaklink.harness.results.file_ownership import replacing_files
-        from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals
 
         directory = self.choose_plot_directory(plot_dir)
         ensure_inside(plot_dir, directory, directory / ANOMALIES_DIR)
         patterns = [PAGE_FILE, *(f"{ANOMALIES_DIR}/*{suffix}" for suffix in OUTPUT_SUFFIXES)]
         notes = RenderErrorLog()
-        faults = find_fault_and_epoch_intervals(self.history)
+        faults = find_faults_and_tenures(self.history)
         results = {self.checker_name: self.result}
         try:
             with replacing_files(directory, patterns):

@@ -21,6 +21,9 @@ NODE_REPORT_FS = ("role", "state")  # The `f` of events in which nodes report on
 NEMESIS = "nemesis"
 WATCH = "watch"
 MEMBERS_F = "members"  # The `f` of events that record a change of membership.
+# The `f` of the events in which a node ends without a request, and in which it then starts again.
+EXIT_F = "exit"
+COMEBACK_F = "comeback"
 PROPERTY_F = "property"  # The `f` of events that record the result of a property's query.
 # The `f` of events read from nodes' files.
 LOGGED_F = "logged"

@@ -338,6 +338,7 @@ class DriverResult(Struct, frozen=True):
         tail_queries: When each read completed that had to ask a chain's tail, in order.
         clock_span: When the run took place, if its nodes were processes.
         exits: The facts from which the two kinds of failure follow, if the nodes were processes.
+        node_logs: The log of each simulated node. A search saves them only if the run fails.
     """
 
     node_states: Mapping[NodeId, NodeState]
@@ -354,6 +355,7 @@ class DriverResult(Struct, frozen=True):
     clock_span: ClockSpan | None = None
     tail_queries: Sequence[Nanos] = ()
     exits: ExitRecord | None = None
+    node_logs: Mapping[NodeId, str] = {}
 
 
 class DriverStatus(Struct, frozen=True):

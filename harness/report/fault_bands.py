@@ -1,4 +1,4 @@
-"""Select the faults, episodes and epochs that plots and pages show as bands, and arrange them."""
+"""Select the faults, episodes and tenures that plots and pages show as bands, and arrange them."""
 
 from __future__ import annotations
 
@@ -17,11 +17,12 @@ from weaklink.nemesis.recorded import intervals as fault_intervals
 from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episodes
 from weaklink.nemesis.recorded.intervals import (
     EPISODE_KIND,
-    EPOCH_KIND,
+    TENURE_KIND,
     FaultInterval,
     NemesisEvent,
     select_faults,
 )
+from weaklink.nemesis.recorded.tenures import find_tenures
 
 
 def find_activity_end(history: History) -> Nanos:
@@ -74,14 +75,11 @@ def list_fault_bands(history: History) -> list[FaultInterval]:
 
 
 def list_background_bands(history: History) -> list[FaultInterval]:
-    """Return the intervals to show in a plot's background: episodes, faults and epochs.
-
-    An epoch is a period with one leader or configuration.
-    """
+    """Return the intervals to show in a plot's background: episodes, faults and tenures."""
     return [
         *map(_make_episode_band, find_episodes(history)),
         *list_fault_bands(history),
-        *fault_intervals.find_epoch_intervals(history),
+        *find_tenures(history),
     ]
 
 
@@ -95,7 +93,7 @@ def _make_episode_band(episode: RecordedEpisode) -> FaultInterval:
         episode.end,
         ended=episode.outcome is not None,
         detail=sanitize_line(episode.header.name),
-        epoch=str(number),
+        number=str(number),
         short_labels=(
             f"{number}: {episode.label}",
             f"{number}: {episode.header.name}",
@@ -110,14 +108,14 @@ def list_episode_names(bands: Sequence[FaultInterval]) -> list[str]:
     entries = []
     for name, group in groupby(episodes, key=lambda band: band.detail):
         first, *rest = group
-        numbers = f"{first.epoch}-{rest[-1].epoch}" if rest else first.epoch
+        numbers = f"{first.number}-{rest[-1].number}" if rest else first.number
         entries.append(f"{numbers} {name}")
     return entries
 
 
 def name_row(row: Sequence[FaultInterval]) -> str:
     """Return what a result of `pack_into_rows` shows."""
-    return {EPISODE_KIND: "episodes", EPOCH_KIND: "roles"}.get(row[0].kind, "faults")
+    return {EPISODE_KIND: "episodes", TENURE_KIND: "roles"}.get(row[0].kind, "faults")
 
 
 def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
@@ -129,7 +127,7 @@ def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
     has_episodes = any(band.kind == EPISODE_KIND for band in bands)
     by_kind: dict[tuple[str, str], list[list[FaultInterval]]] = {}
     for band in bands:
-        shares_rows = has_episodes and band.kind not in (EPISODE_KIND, EPOCH_KIND)
+        shares_rows = has_episodes and band.kind not in (EPISODE_KIND, TENURE_KIND)
         kind_rows = by_kind.setdefault(("", "") if shares_rows else (band.kind, band.package), [])
         row = next((candidate for candidate in kind_rows if candidate[-1].end <= band.start), None)
         if row is None:
@@ -142,8 +140,11 @@ def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
 def select_overlapping(
     bands: Sequence[FaultInterval], start: Nanos, end: Nanos
 ) -> list[FaultInterval]:
-    """Return the fault intervals that overlap the time range from `start` to `end`."""
-    return [b for b in bands if b.start <= end and b.end >= start]
+    """Return the fault intervals that overlap the time range from `start` to `end`.
+
+    One that never ended also covers the time after the history, in which a node may still fail.
+    """
+    return [band for band in bands if band.start <= end and (band.end >= start or not band.ended)]
 
 
 def merge_bands(bands: Sequence[FaultInterval]) -> list[FaultInterval]:

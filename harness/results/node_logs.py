@@ -1,4 +1,4 @@
-"""Read the nodes' logs in a run directory, with each line's time on the run's clock.
+"""Write and read the nodes' logs in a run directory, with each line's time on the run's clock.
 
 Programs use their own timestamps, or none. `LogGrowthTracker` therefore samples the size of each
 log during the run, and a line gets the time of the first sample that includes it. The logs of state
@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -45,6 +45,13 @@ class LogLine(Struct, frozen=True, gc=False):
     time: Nanos
     number: int
     text: str
+
+
+def write_node_logs(run_dir: Path, logs: Mapping[NodeId, str]) -> None:
+    """Write the log of each simulated node into a run directory."""
+    for node, text in logs.items():
+        (run_dir / node).mkdir(parents=True, exist_ok=True)
+        (run_dir / node / NODE_LOG_FILE).write_text(text, encoding="utf-8")
 
 
 def read_all_logs(run_dir: Path) -> list[LogLine]:

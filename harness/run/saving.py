@@ -26,6 +26,7 @@ from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.circumstances import is_listed
 from weaklink.harness.results.job_status import stamp_run
+from weaklink.harness.results.node_logs import write_node_logs
 from weaklink.harness.results.repro_command import format_report_command
 from weaklink.harness.results.run_directory import (
     RunDirectory,
@@ -64,7 +65,7 @@ class RunSaver:
             self.directory = self._create_directory(results_dir)
 
     def open_after_run(self, run: FinishedRun, result: RunResult) -> RunResult:
-        """Create the postponed directory with the history, if the run has a new problem.
+        """Create the postponed directory with the history and logs, if the run has a new problem.
 
         Returns:
             `result`, with a note if the directory could not be written.
@@ -77,6 +78,7 @@ class RunSaver:
             for op in run.history.ops:
                 self.directory.record(op)
             save_history(self.directory, run.test, run.history)
+            write_node_logs(self.directory.path, run.driver_result.node_logs)
         except (UserError, OSError) as error:  # The verdicts are still reported.
             message = f"the run could not be saved: {error}"
             return _with_notes(result, RunNote(NoteCode.RESULTS_NOT_SAVED, message))

@@ -1,4 +1,4 @@
-"""Derive the intervals of faults and leadership epochs from a history."""
+"""Derive the intervals of faults from a history."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ from weaklink.nemesis.recorded.imported import (
     pair_other_faults,
 )
 
-EPOCH_KIND = "epoch"  # Not a fault: an interval with a given leader, or head and tail.
+TENURE_KIND = "tenure"  # Not a fault: an interval in which a node was a leader, head or tail.
 EPISODE_KIND = "episode"  # Nor is this, which only plots use.
-LEADING_ROLES = ("leader", "head", "tail")  # The roles that an epoch's label names.
+LEADING_ROLES = ("leader", "head", "tail")
 # The roles of replicas. Managers are excluded.
 NODE_ROLES = frozenset({*LEADING_ROLES, "middle", "follower", "candidate", "spare"})
 # The words for a node that cannot serve, from the least to the most severe.
@@ -130,7 +130,7 @@ class NemesisEvent(Struct, frozen=True):
 
 
 class FaultInterval(Struct, frozen=True):
-    """The period during which a fault was active, or a leadership epoch.
+    """The period during which a fault was active, or a tenure or an episode.
 
     Attributes:
         label: The full text for display. Code must not parse it.
@@ -138,9 +138,8 @@ class FaultInterval(Struct, frozen=True):
         target: The target as the plan names it, such as "tail".
         f: The operation that started the fault.
         nodes: The nodes that `target` resolved to.
-        detail: The second part of `label`: what the fault affected, or which nodes led.
-        epoch: The first part of `label`, if the interval is a numbered epoch, or else the number of
-            an episode.
+        detail: The second part of `label`: what the fault affected. For a tenure, how it began.
+        number: The number of an episode.
         short_labels: Alternatives to `label` for narrow spaces, longest first.
         is_permanent: Whether the fault is a change that was never undone, such as an upgrade. The
             interval is then the time that it took to apply.
@@ -160,7 +159,7 @@ class FaultInterval(Struct, frozen=True):
     f: str = ""
     nodes: tuple[str, ...] = ()
     detail: str = ""
-    epoch: str = ""
+    number: str = ""
     short_labels: tuple[str, ...] = ()
     is_permanent: bool = False
     groups: Sequence[Sequence[str]] = ()
@@ -522,100 +521,6 @@ def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
     return targets
 
 
-def find_epoch_intervals(history: History) -> list[FaultInterval]:
-    """Return an interval for each epoch of each replica group, from the nodes' role reports.
-
-    Each is labeled with the leader, or with the chain's head and tail. If the nodes report no epoch
-    numbers, a new interval starts whenever the leader changes.
-    """
-    reports = [(op, role) for op in history.observations("role") if (role := parse_role_report(op))]
-    if not any(epoch for _, (_, epoch, _) in reports):
-        return _find_role_intervals(history, [(op, name) for op, (name, _, _) in reports])
-
-    groups = {group for _, (_, _, group) in reports}
-    unit = "group" if any(name == "leader" for _, (name, _, _) in reports) else "chain"
-    prefixes = {group: f"{unit} {group}, " if len(groups) > 1 else "" for group in groups}
-
-    epochs: list[FaultInterval] = []
-    current: dict[int, tuple[int, Nanos, dict[str, str]]] = {}  # group: (epoch, start, roles)
-    for op, (name, epoch, group) in reports:
-        current_epoch, _, leaders = current.setdefault(group, (epoch, op.time, {}))
-        if epoch < current_epoch:  # The node is behind.
-            continue
-        if epoch > current_epoch:
-            epochs.append(_make_epoch_interval(group, prefixes[group], current[group], op.time))
-            leaders = {}
-            current[group] = (epoch, op.time, leaders)
-        if name in LEADING_ROLES:
-            leaders.setdefault(name, str(op.node))
-    epochs += [
-        _make_epoch_interval(group, prefixes[group], last, history.end_time)
-        for group, last in current.items()
-    ]
-    return sorted(epochs, key=lambda interval: (interval.start, interval.package))
-
-
-def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInterval]:
-    """Return an interval for each period in which the same nodes reported being leaders.
-
-    `roles` pairs each role report in the history with the reported role. A killed node stops
-    counting as a leader. It counts again after its restart, unless another node has taken over its
-    role or it has reported a new one.
-    """
-    if not roles:
-        return []
-    downtimes = [
-        fault
-        for fault in find_fault_intervals(history)
-        if fault.type.node_effect is NodeEffect.DOWN
-    ]
-    times = {op.time for op, _ in roles} | {
-        time for downtime in downtimes for time in (downtime.start, downtime.end)
-    }
-    intervals: list[FaultInterval] = []
-    latest_role: dict[str, str] = {}
-    next_report = 0
-    for start, end in pairwise(sorted({*times, history.end_time})):
-        while next_report < len(roles):
-            report, role = roles[next_report]
-            if report.time > start:
-                break
-            latest_role[str(report.node)] = role
-            next_report += 1
-
-        down_nodes = {
-            node
-            for downtime in downtimes
-            if downtime.start <= start < downtime.end
-            for node in downtime.nodes
-        }
-        for node in down_nodes & latest_role.keys():
-            if any(
-                latest_role[other] == latest_role[node] for other in latest_role if other != node
-            ):
-                del latest_role[node]  # Another node has taken over the role.
-
-        label = _describe_leaders(
-            {node: role for node, role in latest_role.items() if node not in down_nodes}
-        )
-        if intervals and intervals[-1].end == start and intervals[-1].label == label:
-            start = intervals.pop().start
-        if label:
-            intervals.append(FaultInterval(EPOCH_KIND, "0", label, start, end, True, detail=label))
-    return intervals
-
-
-def _describe_leaders(role_by_node: dict[str, str]) -> str:
-    """Return a label such as "head n1, tails n2 and n3", or "" if no node leads."""
-    parts = []
-    for role in LEADING_ROLES:
-        nodes = sorted(node for node in role_by_node if role_by_node[node] == role)
-        if nodes:
-            noun = f"{role}s" if len(nodes) > 1 else role
-            parts.append(f"{noun} {' and '.join(nodes)}")
-    return ", ".join(parts)
-
-
 def parse_role_report(op: Op) -> tuple[str, int, int] | None:
     """Return `(role, epoch, group)` if `op` is a replica's role report, and otherwise None."""
     if op.process != WATCH or op.f != "role" or not isinstance(op.value, list):
@@ -625,32 +530,9 @@ def parse_role_report(op: Op) -> tuple[str, int, int] | None:
     return (name, epoch, group) if is_well_formed and name in NODE_ROLES else None
 
 
-def _make_epoch_interval(
-    group: int, prefix: str, epoch_state: tuple[int, Nanos, dict[str, str]], end: Nanos
-) -> FaultInterval:
-    """Build the labeled interval of one leadership epoch of a replica group.
-
-    `epoch_state` is the epoch number, its start time, and the node that holds each leading role.
-    `prefix` starts the label, as in "group 2, ".
-    """
-    epoch, since, roles = epoch_state
-    leading = [f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles]
-    holders = ", ".join(leading) or "no leading role reported"
-    name = f"{prefix}epoch {epoch}"
-    number = f"{prefix}{epoch}"
-    short_labels = (f"{number}: {roles.get('leader', holders)}", number)
-    interval = FaultInterval(EPOCH_KIND, str(group), f"{name}: {holders}", since, end, True)
-    return replace(interval, detail=holders, epoch=name, short_labels=short_labels)
-
-
-def find_fault_and_epoch_intervals(history: History) -> list[FaultInterval]:
-    """Return the fault intervals, followed by the epoch intervals, for messages."""
-    return [*find_fault_intervals(history, for_display=True), *find_epoch_intervals(history)]
-
-
 def select_faults(intervals: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """Return only the intervals of real faults, without those of epochs and episodes."""
-    return [interval for interval in intervals if interval.kind not in (EPOCH_KIND, EPISODE_KIND)]
+    """Return only the intervals of real faults, without those of tenures and episodes."""
+    return [interval for interval in intervals if interval.kind not in (TENURE_KIND, EPISODE_KIND)]
 
 
 def format_fault_context(
@@ -666,13 +548,13 @@ def format_fault_context(
 
     The text names up to three events: the latest fault that was active during the anomaly,
     preferably one that affected `node`; the last node restart after `since`, which may have lost
-    data; and the last leadership epoch that began after `since`.
+    data; and the last tenure that began after `since`.
 
     Args:
-        intervals: The fault and epoch intervals.
+        intervals: The faults and the tenures.
         start: The start of the anomaly.
         end: The end of the anomaly.
-        since: Earlier restarts and epochs are ignored. Defaults to `start`.
+        since: Earlier restarts and tenures are ignored. Defaults to `start`.
         node: The node that served the operation.
         timed: If false, the times are line numbers, so the text has no durations.
 
@@ -690,20 +572,20 @@ def format_fault_context(
         if fault.kind == KILL.kind and fault.ended and since < fault.end <= end
     ]
     restart = max(restarts, key=lambda fault: fault.end, default=None)
-    new_epochs = [
+    new_tenures = [
         interval
         for interval in intervals
-        if interval.kind == EPOCH_KIND and since < interval.start <= end
+        if interval.kind == TENURE_KIND and since < interval.start <= end
     ]
-    epoch = max(new_epochs, key=lambda epoch: epoch.start, default=None)
+    tenure = max(new_tenures, key=lambda tenure: tenure.start, default=None)
 
     events = []
     if fault and fault != restart:
         events.append(_describe_fault_start(fault, end))
     if restart:
         events.append((restart.end, f"the restart of {restart.detail or 'a node'}"))
-    if epoch:
-        events.append((epoch.start, _describe_epoch_start(epoch)))
+    if tenure:
+        events.append((tenure.start, tenure.detail))
     phrases = [
         f"{format_duration(end - time)} after {event}" if timed else f"after {event}"
         for time, event in events
@@ -744,9 +626,3 @@ def _describe_fault_start(fault: FaultInterval, now: Nanos) -> tuple[Nanos, str]
     if fault.kind in (KILL.kind, STEP.kind, CUSTOM.kind):  # These labels name a moment already.
         return fault.start, fault.label
     return fault.start, f"the start of {fault.label}"
-
-
-def _describe_epoch_start(interval: FaultInterval) -> str:
-    """Describe the start of an epoch, as in "epoch 4 began (leader n2)"."""
-    event = f"{interval.epoch} began" if interval.epoch else "the roles changed"
-    return f"{event} ({interval.detail})"

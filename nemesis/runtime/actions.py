@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import MembershipChange, NodeId
-from weaklink.harness.history.op import MEMBERS_F, NO_TERM, OK, Op, observation
+from weaklink.harness.history.op import COMEBACK_F, EXIT_F, MEMBERS_F, NO_TERM, OK, Op, observation
 from weaklink.nemesis.actions import (
     CLIENTS,
     CLOCK_SKEWED,
@@ -107,7 +107,7 @@ class RoleTracker:
 
     Attributes:
         on_observation: Called with an op for the history when a node reports a new role, epoch or
-            membership.
+            membership, and when it exits.
     """
 
     def __init__(
@@ -119,6 +119,7 @@ class RoleTracker:
         self._get_view = get_view
         self._roles: dict[NodeId, Role] = {}
         self._reported: dict[NodeId, Op] = {}
+        self._exited: set[NodeId] = set()
         # The latest epoch and its groups of members, by the prefix of the reporting nodes' names.
         self._memberships: dict[str, tuple[int, list[list[NodeId]]]] = {}
         self.on_observation: Callable[[Op], object] = id
@@ -222,6 +223,18 @@ class RoleTracker:
     def clear(self, node: NodeId) -> None:
         """Forget the role of a node that was killed."""
         self._roles.pop(node, None)
+
+    def record_exit(self, node: NodeId) -> None:
+        """Record that a node has ended although no fault stopped it, and forget its role."""
+        self.clear(node)
+        self._exited.add(node)
+        self.on_observation(observation(EXIT_F, None, node=node))
+
+    def record_start(self, node: NodeId) -> None:
+        """Record that a node is being started, if it had exited. Faults record their restarts."""
+        if node in self._exited:
+            self._exited.remove(node)
+            self.on_observation(observation(COMEBACK_F, None, node=node))
 
     def snapshot(self) -> dict[NodeId, Role]:
         """Return a copy of the current role of each node."""

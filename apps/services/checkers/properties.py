@@ -51,11 +51,8 @@ from weaklink.harness.base.text import pluralize
 from weaklink.harness.clients.requests import RequestKind
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.results.signature import normalize_message, normalize_summary
-from weaklink.nemesis.recorded.intervals import (
-    find_disturbed_periods,
-    find_fault_and_epoch_intervals,
-    format_fault_context,
-)
+from weaklink.nemesis.recorded.intervals import find_disturbed_periods, format_fault_context
+from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 from weaklink.nemesis.recorded.windows import DEFAULT_RECOVERY_TIME, FaultWindows
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
@@ -321,7 +318,7 @@ class PropertyChecker:
         }
         if not related:
             fault_context = format_fault_context(
-                find_fault_and_epoch_intervals(history), evaluation.asked, time
+                find_faults_and_tenures(history), evaluation.asked, time
             )
             return result_from_violations(
                 history, [Violation(rule, cause + fault_context + hint, fields=fields)], data

@@ -12,8 +12,8 @@ from weaklink.apps.intercept.steps import find_step_events
 from weaklink.apps.services.stubs.calls import decode_stub_call
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.op import Op
-from weaklink.harness.report.page.node_periods import get_service_name
 from weaklink.harness.report.page.page_data import PageMark
+from weaklink.nemesis.recorded.node_periods import get_service_name
 
 
 def mark_steps(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator[PageMark]:

@@ -42,7 +42,8 @@ from weaklink.checker.linearizability.prove.subset.required_responses import des
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.checker.proof.proof import Proof, make_vertices
-from weaklink.nemesis.recorded.intervals import find_fault_and_epoch_intervals, format_fault_context
+from weaklink.nemesis.recorded.intervals import format_fault_context
+from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 
 def prove_by_argument(claim: Explanation) -> Explanation | None:
@@ -137,7 +138,7 @@ def _build_anomaly(key: Any, claim: Explanation, proof: Explanation) -> Anomaly:
         finding=classify_violation(claim, proof, headline),
         kind=proof.kind,
         fault_context=format_fault_context(
-            find_fault_and_epoch_intervals(history),
+            find_faults_and_tenures(history),
             culprit.invoke.time,
             culprit.end_time,
             start,

@@ -64,6 +64,7 @@ from weaklink.harness.interfaces.system import (
     all_node_ids,
     get_step_checker,
 )
+from weaklink.harness.results.node_logs import write_node_logs
 from weaklink.nemesis.actions import (
     EXTERNAL_SYSTEM_ACTIONS,
     PROCESS_ACTIONS,
@@ -112,7 +113,8 @@ class SimDriver:
             with infrequent_gc():
                 return run.drive(on_status)
         finally:
-            run.journal.save()
+            if config.directory:
+                write_node_logs(config.directory, run.journal.get_texts())
 
 
 @contextmanager
@@ -165,7 +167,7 @@ class SimRun:
             options.fsync,
             round_trip=make_effect_round_trip(config.system),
         )
-        self.journal = SimNodeLogs(config.directory, self.time)
+        self.journal = SimNodeLogs(self.time)
         step_checker = get_step_checker(self._invariants)
         self.cluster = SimCluster(config, options, sim, streams, self.journal, step_checker)
         self._clients = SimClientPool(
@@ -256,6 +258,7 @@ class SimRun:
             violation = _describe_crash(name, error).with_context(time_ns=self.time())
             self.journal.record(name, "ends:\n" + "".join(format_exception(error)), {})
             cluster.nodes[name].stop()
+            cluster.roles.record_exit(name)
         if violation:
             self._final_dumps = {}
             with suppress(Exception):  # If `dump` itself raises, that has been reported already.
@@ -274,6 +277,7 @@ class SimRun:
             liveness=self._liveness.get_result() if self._liveness else None,
             message_counters=self._message_counters,
             busy_times=self._busy_times,
+            node_logs=self.journal.get_texts(),
             tail_queries=[time - self._options.warmup for time in cluster.tail_queries],
         )
 

@@ -139,6 +139,7 @@ class SimCluster:
             return ActionResult(False, f"{name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1
         node.exited = False
+        self.roles.record_start(name)
         rng = self._streams.create(name, f"{name}/{node.incarnation}")
         self._journal.record(name, "start", {"records": len(stored)})
         machine = node.state_machine = self._system.node(name, rng)
@@ -278,5 +279,5 @@ class SimCluster:
         node.stop()
         self._sim.abort_work(node)
         node.exited = True
-        self.roles.clear(node.name)
+        self.roles.record_exit(node.name)
         self._journal.record(node.name, "ends: no space left on its disk", {})

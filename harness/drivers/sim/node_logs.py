@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
@@ -12,29 +11,17 @@ from weaklink.harness.interfaces.state_machine import format_log_event
 
 
 class SimNodeLogs:
-    """Records each node's reports and faults for <directory>/<node>/node.log.
+    """Records each node's reports and faults. `clock` returns the time since the run's start."""
 
-    If `directory` is None, nothing is recorded. `clock` returns the time since the start of the
-    run.
-    """
-
-    def __init__(self, directory: Path | None, clock: Callable[[], Nanos]) -> None:
-        self._directory = directory
+    def __init__(self, clock: Callable[[], Nanos]) -> None:
         self._clock = clock
         self._lines: dict[NodeId, list[str]] = {}
 
     def record(self, node: NodeId, event: str, data: Mapping[str, Any]) -> None:
         """Add a log line with the time in seconds, the event, and `data` as `key=value` pairs."""
-        if self._directory is None:
-            return
         line = f"{self._clock() / SECOND:14.6f} {format_log_event(event, data)}\n"
         self._lines.setdefault(node, []).append(line)
 
-    def save(self) -> None:
-        """Write each node's log to its file."""
-        if self._directory is None:
-            return
-        for node, lines in sorted(self._lines.items()):
-            directory = self._directory / node
-            directory.mkdir(parents=True, exist_ok=True)
-            (directory / "node.log").write_text("".join(lines), encoding="utf-8")
+    def get_texts(self) -> dict[NodeId, str]:
+        """Return the log of each node."""
+        return {node: "".join(lines) for node, lines in self._lines.items()}

@@ -15,7 +15,6 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.base.text import sanitize_line, truncate_end
@@ -30,19 +29,13 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
 from weaklink.harness.recording.recording import Recording
 from weaklink.harness.report.page.anomaly_panel import PageAnomaly
-from weaklink.harness.report.page.node_periods import (
-    NodePeriod,
-    find_crashes,
-    find_node_periods,
-    get_service_name,
-    split_restarts,
-)
 from weaklink.harness.report.page.node_records import NodeRecords
 from weaklink.harness.report.palette import get_fault_color
 from weaklink.harness.report.swimlanes import build_marks, list_observations
 from weaklink.harness.results.node_logs import LogLine
 from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events
+from weaklink.nemesis.recorded.node_periods import NodePeriod, find_node_periods
 
 MAX_OPS = 1_500  # Besides those of the anomalies.
 MAX_LOG_LINES = 2_000  # Shared equally by the nodes.
@@ -183,25 +176,23 @@ def build_page_data(
     faults: Sequence[FaultInterval],
     anomalies: Sequence[PageAnomaly],
     records: NodeRecords,
-    findings: Sequence[Finding],
 ) -> PageData:
     """Select and format the events of a run's page.
 
     Args:
         history: The run's history.
         calls: Its client operations, by invocation index.
-        faults: Its faults, without leadership epochs.
+        faults: Its faults, without tenures.
         anomalies: What the page opens on. The operations that they name are never omitted.
         records: The nodes' logs and the recording of their messages.
-        findings: The findings of all checks, which include the crashes of nodes.
     """
     watched_op = records.recording.watched_op
     watched = None if watched_op is None else calls.get(watched_op)
     limiter = _EventLimiter(anomalies, faults, watched)
     end = _find_end(history, anomalies, records)
     observations = [op for op in history.ops if op.process == WATCH]
-    role_reports = [op for op in observations if op.f == "role" and isinstance(op.node, str)]
-    nodes = _list_nodes(role_reports, faults, records)
+    periods_by_node = find_node_periods(history, [*records.recording.nodes, *records.logs], end)
+    nodes = list(periods_by_node)
 
     all_calls = list(calls.values())
     nearest = limiter.select(all_calls, MAX_OPS, "operations", _get_call_span)
@@ -209,8 +200,7 @@ def build_page_data(
     for anomaly in anomalies:
         indices |= anomaly.list_named_ops()
 
-    conditions = [*split_restarts(history, faults), *find_crashes(history, findings, end)]
-    periods = find_node_periods(nodes, role_reports, conditions, end)
+    periods = [period for node_periods in periods_by_node.values() for period in node_periods]
     periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
     faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
     episodes = limiter.select(
@@ -232,7 +222,7 @@ def build_page_data(
             PageEpisode(sanitize_line(item.title), item.start, item.end if item.outcome else end)
             for item in episodes
         ],
-        faults=_build_faults(history, faults),
+        faults=_build_faults(history, faults, end),
         periods=periods,
         marks=marks,
         logs=logs,
@@ -266,20 +256,6 @@ def _get_call_span(call: Call) -> tuple[Nanos, Nanos]:
     return call.invoke.time, call.last_op.time
 
 
-def _list_nodes(
-    role_reports: Sequence[Op], faults: Sequence[FaultInterval], records: NodeRecords
-) -> list[str]:
-    """Return the nodes about which anything is known: n1, n2 and so on, and then the others."""
-    names = {*records.recording.nodes, *records.logs, *(str(op.node) for op in role_reports)}
-    names.update(node for fault in faults for node in fault.nodes)
-
-    def get_position(node: str) -> tuple[bool, str, int, str]:
-        service = get_service_name(node)
-        return service != "n", service, len(node), node
-
-    return sorted(names, key=get_position)
-
-
 def _select_log_lines(
     logs: Mapping[str, Sequence[LogLine]], limiter: _EventLimiter
 ) -> list[LogLine]:
@@ -295,14 +271,14 @@ def _select_log_lines(
     ]
 
 
-def _build_faults(history: History, faults: Sequence[FaultInterval]) -> list[PageFault]:
+def _build_faults(history: History, faults: Sequence[FaultInterval], end: Nanos) -> list[PageFault]:
     request_times = {event.completed_at: event.invoked_at for event in nemesis_events(history)}
     return [
         PageFault(
             label=sanitize_line(fault.label),
             requested=request_times.get(fault.start, fault.start),
             start=fault.start,
-            end=fault.end,
+            end=fault.end if fault.ended else end,
             is_healed=fault.ended,
             color=get_fault_color(fault.kind),
         )

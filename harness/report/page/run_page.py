@@ -259,9 +259,8 @@ def _write_page(
     page_anomalies = [
         replace(panel.anomaly, title=remove_backticks(panel.anomaly.title)) for panel in panels
     ]
-    findings = [finding for result in results.values() for finding in result.findings]
     faults = list_fault_bands(history)
-    data = build_page_data(history, calls, faults, page_anomalies, records, findings)
+    data = build_page_data(history, calls, faults, page_anomalies, records)
     anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
     environment = create_jinja_env()
     html = environment.get_template("report.html.j2").render(

@@ -46,7 +46,7 @@ from weaklink.harness.report.swimlanes import (
 from weaklink.nemesis.catalog import PAUSE
 from weaklink.nemesis.recorded.intervals import (
     EPISODE_KIND,
-    EPOCH_KIND,
+    TENURE_KIND,
     FaultInterval,
     select_faults,
 )
@@ -59,7 +59,7 @@ NOTE_FONT = Font(9, MUTED_COLOR)
 OP_FONT = Font(9.5, "black", "bold")
 _MAX_FAULTS = 6
 _MAX_EPISODES = 3
-_MAX_EPOCHS = 3
+_MAX_TENURES = 4
 _TICK_FONT = Font(8, MUTED_COLOR)
 _CONTEXT_FONT = Font(8.5)
 _EVENT_COLOR = MARK_COLORS[WATCH_EVENT_MARK]
@@ -119,8 +119,8 @@ class AnomalyTimeline:
         faults = select_faults(visible)
         self._faults = view.select_nearest(faults, _MAX_FAULTS)
         self._omitted_fault_count = len(faults) - len(self._faults)
-        epochs = [band for band in visible if band.kind == EPOCH_KIND]
-        self._epochs = view.select_nearest(epochs, _MAX_EPOCHS)
+        tenures = [band for band in visible if band.kind == TENURE_KIND]
+        self._tenures = view.select_nearest(tenures, _MAX_TENURES)
         episodes = [band for band in visible if band.kind == EPISODE_KIND]
         self._episodes = view.select_nearest(episodes, _MAX_EPISODES)
 
@@ -144,7 +144,7 @@ class AnomalyTimeline:
             Lane(name, "", [self._build_band_interval(band) for band in bands])
             for name, bands in (
                 ("episodes", self._episodes),
-                ("roles", self._epochs),
+                ("roles", self._tenures),
                 ("faults", self._faults),
             )
             if bands

@@ -33,7 +33,7 @@ from weaklink.harness.history.formatting import (
     format_unquoted,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import OK, WATCH
+from weaklink.harness.history.op import OK
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.migration import FORMAT_VERSION
@@ -82,12 +82,16 @@ from weaklink.harness.results.run_directory import (
     write_json,
 )
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.nemesis.catalog import NodeEffect
 from weaklink.nemesis.recorded.episodes import describe_episode_at
-from weaklink.nemesis.recorded.intervals import (
-    FaultInterval,
-    find_fault_intervals,
-    unavailable_nodes,
+from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
+from weaklink.nemesis.recorded.node_periods import (
+    DOWN,
+    PAUSED,
+    STARTING,
+    STOPPING,
+    NodePeriod,
+    find_node_periods,
+    get_period_at,
 )
 
 if TYPE_CHECKING:
@@ -112,6 +116,7 @@ class ReportedNodeState(Struct, frozen=True):
     role: str
     term: int | None
     faults: tuple[str, ...]
+    is_from_before_restart: bool = False
 
 
 class ReportedClusterState(Struct, frozen=True):
@@ -234,6 +239,7 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
     is_violation = bool(failures) and failures[check].verdict == Verdict.INVALID
 
     faults = find_fault_intervals(history)
+    periods = find_node_periods(history, {call.served_by for call in history.calls} - {""})
     recording = _load_failure_recording(run.directory, failures)
     steps = describe_ranked_steps(recording)
     divergence = recording.divergence
@@ -293,11 +299,11 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
         if plot_path
         else "",
         other_failures=() if error else _describe_other_failures(check, outcomes),
-        operations=_describe_operations(view, history, faults) if view else (),
+        operations=_describe_operations(view, periods, faults) if view else (),
         conflict_edges=_describe_conflict(view) if view else (),
         cluster_state=None
         if anomaly
-        else _build_cluster_state(history, faults, failure_time, failure_time),
+        else _build_cluster_state(periods, faults, failure_time, failure_time),
         errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
         faults=tuple(latest_faults),
         earlier_faults=len(prior_faults) - len(latest_faults),
@@ -477,7 +483,7 @@ def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -
 
 
 def _describe_operations(
-    view: ProofView, history: History, faults: Sequence[FaultInterval]
+    view: ProofView, periods: Mapping[str, Sequence[NodePeriod]], faults: Sequence[FaultInterval]
 ) -> tuple[ReportedOperation, ...]:
     """Return the failure report's entry for each operation of an anomaly's counterexample."""
     positions = view.proof.positions
@@ -508,7 +514,7 @@ def _describe_operations(
                 position=position_text,
                 violation=(view.label or "cannot be linearized") if index in blamed else "",
                 cluster_state=_build_cluster_state(
-                    history, faults, call.invoke.time, call.end_time
+                    periods, faults, call.invoke.time, call.end_time
                 ),
             )
         )
@@ -554,65 +560,33 @@ def _describe_conflict(view: ProofView) -> tuple[str, ...]:
 
 
 def _build_cluster_state(
-    history: History, faults: Sequence[FaultInterval], start: Nanos, end: Nanos
+    periods_by_node: Mapping[str, Sequence[NodePeriod]],
+    faults: Sequence[FaultInterval],
+    start: Nanos,
+    end: Nanos,
 ) -> ReportedClusterState:
-    """Return each node's role at `end`, and the faults that were active from `start` to `end`.
-
-    A node that is down has no role.
-    """
-    roles: dict[str, Sequence[Any]] = {}
-    nodes = {node for fault in faults for node in fault.nodes}
-    for op in history.ops:
-        if isinstance(op.node, str):
-            nodes.add(op.node)
-            if op.process == WATCH and op.f == "role" and op.time <= end:
-                roles[op.node] = op.value if isinstance(op.value, list) else [op.value]
-
-    active_faults = [
-        fault
-        for fault in faults
-        if fault.start <= end
-        and (fault.end > start or not fault.ended)
-        and not _is_pause_ended_by_kill(fault, faults, start)
-    ]
-    for fault in active_faults:
-        if fault.type.node_effect is NodeEffect.DOWN and (fault.end > end or not fault.ended):
-            for node in fault.nodes:
-                roles.pop(node, None)
-
-    names = sorted(nodes, key=lambda node: (node.rstrip("0123456789"), len(node), node))
+    """Return each node's role at `end`, and the faults that were active from `start` to `end`."""
     states = []
-    for node in names:
-        report = roles.get(node, ())
-        role = report[0] if report else None
-        term = report[1] if len(report) > 1 else None
-        peers = [name for name in names if name.rstrip("0123456789") == node.rstrip("0123456789")]
-        node_faults = tuple(
-            fault.node_status or fault.name
-            for fault in active_faults
-            if node in unavailable_nodes(fault, peers)
-        )
-        has_term = isinstance(term, int) and term > 0
+    for node, periods in periods_by_node.items():
+        last = get_period_at(periods, end)
+        covered = [period for period in periods if start < period.end and period.start <= end]
+        conditions = dict.fromkeys(name for period in (*covered, last) for name in period.faults)
+        if DOWN in conditions:
+            conditions = {name: None for name in conditions if name not in (STOPPING, STARTING)}
         states.append(
             ReportedNodeState(
-                node, sanitize_line(str(role or "")), term if has_term else None, node_faults
+                node, last.role, last.epoch or None, tuple(conditions), last.is_from_before_restart
             )
         )
-    return ReportedClusterState(
-        end, tuple(states), tuple(sanitize_line(fault.label) for fault in active_faults)
-    )
 
-
-def _is_pause_ended_by_kill(
-    pause: FaultInterval, faults: Sequence[FaultInterval], time: Nanos
-) -> bool:
-    """Return whether `pause` is a pause fault whose nodes were all killed by `time`."""
-    kills = (
-        f for f in faults if f.type.node_effect is NodeEffect.DOWN and pause.start < f.start <= time
-    )
-    killed = {node for kill in kills for node in kill.nodes}
-    is_pause = pause.type.node_effect is NodeEffect.PAUSED
-    return is_pause and bool(pause.nodes) and killed.issuperset(pause.nodes)
+    paused = {state.node for state in states if PAUSED in state.faults}
+    labels = [
+        sanitize_line(fault.label)
+        for fault in faults
+        if fault.start <= end and (fault.end > start or not fault.ended)
+        if fault.node_status != PAUSED or not fault.nodes or paused.intersection(fault.nodes)
+    ]
+    return ReportedClusterState(end, tuple(states), tuple(labels))
 
 
 def _summarize_errors(history: History) -> tuple[str, ...]:
@@ -695,8 +669,9 @@ def _format_cluster_state(state: ReportedClusterState) -> str:
     nodes_by_status: dict[str, list[str]] = {}
     for node_state in state.nodes:
         term = f"term {node_state.term}" if node_state.term else ""
+        role = f"was {node_state.role}" if node_state.is_from_before_restart else node_state.role
         nodes_by_status.setdefault(
-            ", ".join(filter(None, [node_state.role, term, *node_state.faults])), []
+            ", ".join(filter(None, [role, term, *node_state.faults])), []
         ).append(node_state.node)
     node_text = "; ".join(
         f"{' '.join(nodes)}: {status}" for status, nodes in nodes_by_status.items() if status

@@ -98,6 +98,7 @@ class NodeSupervisor:
                 "cannot start a node: the run has ended", code=ErrorCode.RUN_CLOSED
             )
         member.start_count += 1
+        self._roles.record_start(member.name)
         if not member.incarnation:
             await launcher.reset(member)
         self.run_in_background(self._monitor(member, await launcher.launch(member)))
@@ -189,6 +190,7 @@ class NodeSupervisor:
             self.exit_reports.add(task)
             task.add_done_callback(self.exit_reports.discard)
 
+        self._roles.record_exit(member.name)
         code = await self.reap(member)
         evidence = await self._observer.inspect_exit(member, code)
         status = describe_exit_status(code)

@@ -16,7 +16,8 @@ from weaklink.harness.report.fault_bands import (
     merge_bands,
     pack_into_rows,
 )
-from weaklink.nemesis.recorded.intervals import find_epoch_intervals, format_fault_context
+from weaklink.nemesis.recorded.intervals import format_fault_context
+from weaklink.nemesis.recorded.tenures import find_tenures
 
 
 def fault_value(fault: str, state: str, **fields: Any) -> dict[str, Any]:
@@ -140,10 +141,9 @@ def test_leader_bands_end_when_leaders_report_no_epoch(builder: Any) -> None:
     ]
     role_ops = [replace(observation("role", [r, 0], node=n), time=at * MS) for at, n, r in roles]
     history = History(sorted([*builder.build_history().ops, *role_ops], key=lambda op: op.time))
-    assert [(b.label, b.start // MS, b.end // MS) for b in find_epoch_intervals(history)] == [
-        ("leader n1", 0, 20),
-        ("leaders n1 and n2", 20, 30),
-        ("leader n2", 30, 50),
+    assert [(b.label, b.start // MS, b.end // MS) for b in find_tenures(history)] == [
+        ("leader n1", 0, 30),
+        ("leader n2", 20, 49),
         ("leader n3", 60, 100),
     ]
 

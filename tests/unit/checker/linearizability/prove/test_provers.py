@@ -18,7 +18,7 @@ from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.nemesis.recorded.intervals import find_epoch_intervals
+from weaklink.nemesis.recorded.tenures import find_tenures
 
 
 def first_anomaly(history: History, model: Any = CasRegisterModel) -> Anomaly:
@@ -478,12 +478,12 @@ def test_concurrent_epoch_change_is_named() -> None:
     second = [*role_event(12_050, "n2", "head", 4), *role_event(12_051, "n3", "tail", 4)]
     assert first_anomaly(stale_read_history(first)).message.endswith("had been acknowledged")
     assert first_anomaly(stale_read_history(first, second)).message.endswith(
-        "; 262 ms after epoch 4 began (head n2, tail n3)"
+        "; 262 ms after n2 became head in epoch 4"
     )
     partition = fault_op(12_271, "start-partition", **PARTITION)
     assert first_anomaly(stale_read_history(first, second, partition)).message.endswith(
         "; 40 ms after the start of partition [n1] | [n2 n3], "
-        "262 ms after epoch 4 began (head n2, tail n3)"
+        "262 ms after n2 became head in epoch 4"
     )
 
 
@@ -494,12 +494,10 @@ def test_leaders_are_reported_per_group() -> None:
         *role_event(9, "n4", "head", 1, 2),
     ]  # fmt: skip
     history = build_history(lines, ok_op(10, 11, 0, "read", None))
-    assert [
-        (band.start // MS, band.end // MS, band.label) for band in find_epoch_intervals(history)
-    ] == [
-        (0, 5, "group 0, epoch 1: leader n1"),
-        (5, 11, "group 0, epoch 2: leader n2"),
-        (9, 11, "group 2, epoch 1: head n4"),
+    assert [(band.start // MS, band.end // MS, band.label) for band in find_tenures(history)] == [
+        (0, 11, "group 0, epoch 1: leader n1"),
+        (7, 11, "group 0, epoch 2: leader n2"),
+        (9, 11, "chain 2, epoch 1: head n4"),
     ]
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import pytest
@@ -26,10 +25,8 @@ from weaklink.harness.recording.message_log import MessageLogWriter
 from weaklink.harness.recording.recording import MessageOutcome
 from weaklink.harness.report.page import page_data
 from weaklink.harness.report.page.anomaly_panel import choose_linearization_points
-from weaklink.harness.report.page.node_periods import find_node_periods
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary
-from weaklink.nemesis.recorded.intervals import FaultInterval
 
 
 def make_stale_read() -> History:
@@ -178,7 +175,8 @@ def test_node_that_crashes_while_it_starts_stays_crashed(tmp_path: Path) -> None
             Op(0, 1, NEMESIS, INFO, "kill", {"package": "kill"}),
             Op(1, 2, NEMESIS, INFO, "kill", {**report, "state": "installed"}),
             Op(2, 5, NEMESIS, INFO, "start", {"package": "kill"}),
-            Op(3, 8, NEMESIS, INFO, "start", {**report, "state": "healed", "reason": "it exited"}),
+            Op(3, 7, WATCH, INFO, "exit", node="n1"),
+            Op(4, 8, NEMESIS, INFO, "start", {**report, "state": "healed", "reason": "it exited"}),
         ]
     )
     crash = Finding(ErrorCode.NODE_CRASHED, "n1 exited", {}, {"node": "n1", "time_ns": 7})
@@ -215,43 +213,6 @@ def test_logged_maelstrom_messages_become_arrows(tmp_path: Path) -> None:
         ("process 1", "n1", MessageOutcome.DELIVERED),
         ("n1", "n2", MessageOutcome.DROPPED),
     ]
-
-
-def test_periods_agree_with_a_replay_of_the_events() -> None:
-    for seed in range(100):
-        rng = Random(seed)
-        reports = []
-        faults = []
-        expected = []
-        role = ""
-        has_restarted = False
-        down_until = 0
-        paused_until = 0
-        for time in range(30):
-            action = rng.choice(["leader", "follower", "kill", "pause", "", ""])
-            end = time + rng.randrange(1, 6)
-            if action in ("leader", "follower") and time >= down_until:
-                reports.append(Op(0, time, WATCH, INFO, "role", [action, 1], node="n1"))
-                role = action
-                has_restarted = False
-            elif action and time >= down_until:
-                faults.append(FaultInterval(action, "", "", time, end, True, "", action, ("n1",)))
-                if action == "kill":
-                    down_until = end
-                    paused_until = 0
-                    has_restarted = bool(role)
-                else:
-                    paused_until = max(paused_until, end)
-            if time < down_until:
-                expected.append(("", False, ("down",)))
-            else:
-                expected.append((role, has_restarted, ("paused",) if time < paused_until else ()))
-        actual = [
-            (period.role, period.is_from_before_restart, period.faults)
-            for period in find_node_periods(["n1"], reports, faults, 40)
-            for _ in range(period.start, period.end)
-        ]
-        assert actual[:30] == expected, seed
 
 
 def test_shrinking_links_the_two_pages(tmp_path: Path) -> None:
