@@ -1,4 +1,4 @@
-"""The stable codes that only this package reports. docs/reference/codes.md describes each of them.
+"""The stable codes that only this package reports. apps/docs/reference/codes.md describes them.
 
 Every plan is parsed with these codes, so this module must be quick to import.
 """

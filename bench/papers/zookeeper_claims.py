@@ -214,8 +214,7 @@ def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
         note="The experiment `lock-counts` covers more clients, and "
         "docs/generated/papers/herd-effect.md derives the message counts. To test atomicity, "
         "the lock holder makes three writes, and crashes partway through them in one of seven "
-        "critical "
-        "sections.",
+        "critical sections.",
     )
 
 

@@ -1,4 +1,4 @@
-"""Every reader and checker follows the definition of equal values in histories.md."""
+"""Every reader and checker follows the definition of equal values in history-formats.md."""
 
 from __future__ import annotations
 
