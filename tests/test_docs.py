@@ -92,15 +92,22 @@ class DocumentedCommand(NamedTuple):
     output: str = ""
 
 
+def find_output(block: re.Match[str], next_block: re.Match[str] | None) -> str:
+    """Return the next block's text, if it has no language and is in the same section."""
+    if next_block is None or next_block[2]:
+        return ""
+    has_heading = "\n#" in block.string[block.end() : next_block.start()]
+    return "" if has_heading else next_block[3]
+
+
 def find_commands() -> Iterator[DocumentedCommand]:
     for page in PAGES:
         if page.name == "cli.md":  # The tests of `--help` check these examples.
             continue
-        blocks = [match.groups() for match in CODE_BLOCK.finditer(page.read_text())]
-        for (_, language, text), (_, next_language, output) in pairwise([*blocks, ("", "end", "")]):
-            lines = text.replace("\\\n", "").splitlines() if language == "sh" else []
+        for block, next_block in pairwise([*CODE_BLOCK.finditer(page.read_text()), None]):
+            lines = block[3].replace("\\\n", "").splitlines() if block[2] == "sh" else []
             for line in lines:
-                expected_output = output if next_language == "" and len(lines) == 1 else ""
+                expected_output = find_output(block, next_block) if len(lines) == 1 else ""
                 yield DocumentedCommand(page, re.sub(r"\s+#.*", "", line.strip()), expected_output)
 
 
