@@ -20,13 +20,14 @@ import re
 import subprocess
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
 from statistics import mean
 
 import click
 import msgspec
+import psutil
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND
@@ -67,6 +68,9 @@ class SearchRecord(Struct):
         fault_share: The fraction of the time under the workload with faults scheduled. Shrinking
             is left out only if the search ran to its end.
         load: The machine's load average, averaged over the ends of the runs.
+        recoveries: How many faults the runs with a verdict applied, not counting tasks.
+        recoveries_per_minute: The same for each minute until the last run ended.
+        memory_mb: The resident memory of the search and its workers at the end of each run.
     """
 
     target: str
@@ -82,6 +86,9 @@ class SearchRecord(Struct):
     failures: list[FirstFailure] = []
     fault_share: float = 0.0
     load: float = 0.0
+    recoveries: int = 0
+    recoveries_per_minute: float = 0.0
+    memory_mb: list[int] = []
 
 
 class SearchMeter:
@@ -103,6 +110,13 @@ class SearchMeter:
                 record.runs += 1
                 if run.exit_code == EXIT_UNKNOWN:
                     record.unknown.append(run.signature)
+                elif not run.error:
+                    faults = [
+                        fault for fault in run.evidence.faults if fault.fault != "maintenance"
+                    ]
+                    record.recoveries += sum(fault.count for fault in faults)
+                record.recoveries_per_minute = round(60 * record.recoveries / elapsed_s, 1)
+                record.memory_mb.append(measure_memory_mb())
                 if run.time_use:
                     self._faults_s += run.time_use.faults_s
                 record.fault_share = round(self._faults_s / elapsed_s, 2)
@@ -120,6 +134,16 @@ class SearchMeter:
                 record.failures.append(failure)
             case SearchFinished(result) if result.time_use:
                 record.fault_share = round(result.time_use.fault_share, 2)
+
+
+def measure_memory_mb() -> int:
+    """Return the resident memory of this process and its descendants."""
+    process = psutil.Process()
+    total = 0
+    for member in (process, *process.children(recursive=True)):
+        with suppress(psutil.NoSuchProcess):
+            total += member.memory_info().rss
+    return round(total / 1e6)
 
 
 def parse_target(target: str) -> tuple[str, tuple[str, ...]]:
