@@ -22,7 +22,7 @@ from weaklink.workloads.keys import KeyPool
 OVERWRITE_RATIO = 0.25  # The fraction of cold writes that are the second update of their key.
 CHECKPOINT_READS = 48
 CHECKPOINT_ATTEMPTS = 3  # The final reads cover what a checkpoint misses.
-CHECKPOINT_RETRY_DELAY = 100 * MS
+CHECKPOINT_RETRY_DELAY = 10 * MS  # The system serves, so a failure is mostly a closed connection.
 
 
 class ColdKeys:

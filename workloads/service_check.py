@@ -58,6 +58,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
         rounds: How many rounds must pass in a row.
         max_keys: How many of the workload's keys are checked at most.
         interval: The shortest time between two requests.
+        first_retry_delay: The wait after a failed round. It doubles, up to `RETRY_DELAY`.
         timeout: How long the check waits for the system to serve, or for a write to show.
         start_timeout: How long it waits for a node that has not served since it was restarted.
     """
@@ -67,6 +68,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     max_keys: int
     interval: Nanos
     timeout: Nanos
+    first_retry_delay: Nanos = RETRY_DELAY
     start_timeout: Nanos = 0
 
 
@@ -309,7 +311,8 @@ class ServiceCheck:
                 late_failures += 1
             if late_failures == FINAL_ATTEMPTS:
                 break
-            yield gen.sleep(RETRY_DELAY)
+            backoff = self._settings.first_retry_delay << (len(failed_at) - 1)
+            yield gen.sleep(min(backoff, RETRY_DELAY))
             streak_start = runner.now
 
         if relapses > 1:

@@ -74,6 +74,9 @@ class EpisodeStage:
         runner: The script runner of the service check.
         recovery: What decides whether the system has recovered.
         has_alarm: Returns whether a violation has been found, at which the run must stop.
+
+    Attributes:
+        is_stopped: Set it to begin no further visit.
     """
 
     def __init__(
@@ -83,6 +86,7 @@ class EpisodeStage:
         recovery: RecoveryChecks,
         has_alarm: Callable[[], bool],
     ) -> None:
+        self.is_stopped = False
         self._built = built
         self._runner = runner
         self._recovery = recovery
@@ -128,7 +132,9 @@ class EpisodeStage:
         start = self._runner.now
         for number, visit in enumerate(cycle(visits), 1):
             elapsed = self._runner.now - start
-            if self._is_over() or (number > len(visits) and elapsed >= plan.time_limit):
+            if self._is_over() or self.is_stopped:
+                return
+            if number > len(visits) and elapsed >= plan.time_limit:
                 return
             if plan.episode_deadline is not None and elapsed > plan.episode_deadline:
                 return

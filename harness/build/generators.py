@@ -26,7 +26,12 @@ from weaklink.harness.generator.script import (
     record_event,
     tell_driver,
 )
-from weaklink.harness.generator.work_limits import limit_pending, until_event_limit, until_outage
+from weaklink.harness.generator.work_limits import (
+    back_off,
+    limit_pending,
+    until_event_limit,
+    until_outage,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.interfaces.driver import (
@@ -57,7 +62,12 @@ from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.schedule.package import compose_packages
 from weaklink.systems import STATE_MACHINE_SYSTEMS
-from weaklink.workloads.service_check import ServiceCheck, ServiceCheckSettings, await_health
+from weaklink.workloads.service_check import (
+    RETRY_DELAY,
+    ServiceCheck,
+    ServiceCheckSettings,
+    await_health,
+)
 from weaklink.workloads.watcher import WorkloadWatcher
 
 ROUNDS = 10  # How often the service check must pass in a row.
@@ -67,6 +77,8 @@ BUNDLED_MAX_KEYS = 16
 # The service check sends a program its requests at the plan's rate, within these bounds.
 MIN_CHECK_INTERVAL = 10 * MS
 MAX_CHECK_INTERVAL = 100 * MS
+FIRST_RETRY_DELAY = 10 * MS  # After a restart, each idle client first finds its connection closed.
+OUTAGE_GAP = 15 * MS  # Between the requests of an episode, while programs serve none.
 ELECTION_POLL_INTERVAL = 50 * MS
 
 
@@ -93,6 +105,7 @@ class GeneratorBuilder:
         self._runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
         self._timeout = self._choose_recovery_timeout()
         self._runner = ScriptRunner()
+        self._episode_stage: EpisodeStage | None = None
         self._has_leader = False
         self._silent_nodes: set[NodeId] = set()  # Those that did not answer their last final read.
 
@@ -133,11 +146,18 @@ class GeneratorBuilder:
         baseline = EventTap(self._runner.run(self._run_baseline(check)), self._track_leader)
         return AfterBaseline(baseline, lambda: self._report.baseline_failure is None, run)
 
+    def stop_episodes(self) -> None:
+        """Let the current episode, if any, be the last."""
+        if self._episode_stage:
+            self._episode_stage.is_stopped = True
+
     def _build_episodes(self, ops: gen.Generator, check: ServiceCheck | None) -> gen.Generator:
         """Return the workload with its episodes, each of which ends with its own healing."""
         recovery = RecoveryChecks(self._report, check, self._watcher, self._timeout)
         stage = EpisodeStage(self._built, self._runner, recovery, self._has_alarm)
-        return stage.build(self._route_requests(self._pin_clients(gen.clients(ops))))
+        self._episode_stage = stage
+        workload = self._route_requests(self._pin_clients(gen.clients(ops)))
+        return stage.build(back_off(OUTAGE_GAP, workload) if self._runs_processes else workload)
 
     def _build_main_phase(self, ops: gen.Generator) -> gen.Generator:
         """Return the workload and the faults, followed by the healing."""
@@ -311,6 +331,7 @@ class GeneratorBuilder:
             rounds=BUNDLED_ROUNDS if is_brief else ROUNDS,
             max_keys=BUNDLED_MAX_KEYS if is_brief else MAX_CHECKED_KEYS,
             interval=interval,
+            first_retry_delay=FIRST_RETRY_DELAY if self._runs_processes else RETRY_DELAY,
             timeout=self._timeout,
             start_timeout=START_TIMEOUT if may_load_data else 0,
         )

@@ -14,12 +14,14 @@ from weaklink.harness.generator.base import (
     Generator,
     GeneratorLike,
     GeneratorStep,
+    Pending,
     WrapperGenerator,
     to_generator,
 )
 from weaklink.harness.history.op import EVENT_LIMIT_F, INVOKE, WATCH, Op
 
 MIN_OUTAGE_FAILURES = 20  # Enough consecutive failures for the availability check to decide.
+BACK_OFF_FAILURES = 3
 
 
 class UntilEventLimit(Struct, frozen=True):
@@ -79,12 +81,10 @@ class UntilOutage(Struct, frozen=True):
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass on a history event, and count the consecutive requests that were not served."""
         inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
-        if not event.is_client or event.type == INVOKE:
-            return replace(self, inner=inner)
         return replace(
             self,
             inner=inner,
-            failures=self.failures + 1 if classify_outcome(event).is_failure else 0,
+            failures=_count_failures(self.failures, event),
             failing_since=self.failing_since if self.failures else ctx.time,
         )
 
@@ -101,6 +101,54 @@ def until_outage(timeout: Nanos, source: GeneratorLike) -> Generator:
         A generator that omits operations only if the last requests all failed.
     """
     return UntilOutage(to_generator(source), timeout)
+
+
+class BackOff(Struct, frozen=True):
+    """Spaces ops by `gap` while the latest requests have all failed.
+
+    Attributes:
+        failures: The number of consecutive requests that were not served.
+        due: When the next op may follow, if that lasts.
+    """
+
+    inner: Generator
+    gap: Nanos
+    failures: int = 0
+    due: Nanos = 0
+
+    wants_events = True
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, unless it is too early for another attempt."""
+        if self.failures >= BACK_OFF_FAILURES and ctx.time < self.due:
+            return Pending(self.due), self
+        step = self.inner.op(ctx)
+        if step is None:
+            return None
+        result, inner = step
+        due = self.due if type(result) is Pending else ctx.time + self.gap
+        return result, BackOff(inner, self.gap, self.failures, due)
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and count the consecutive requests that were not served."""
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        return BackOff(inner, self.gap, _count_failures(self.failures, event), self.due)
+
+
+def back_off(gap: Nanos, source: GeneratorLike) -> Generator:
+    """Emit ops of `source`, but only one every `gap` nanoseconds while the system serves none.
+
+    A refused request is answered at once, so the clients would otherwise take the CPU time that
+    the servers need to recover.
+    """
+    return BackOff(to_generator(source), gap)
+
+
+def _count_failures(failures: int, event: Op) -> int:
+    """Return the number of consecutive requests that were not served, after one more event."""
+    if not event.is_client or event.type == INVOKE:
+        return failures
+    return failures + 1 if classify_outcome(event).is_failure else 0
 
 
 class LimitPending(WrapperGenerator, frozen=True):

@@ -31,8 +31,8 @@ from weaklink.nemesis.scenarios.traits import RunTraits
 POWER_FAILURES = list_fault_names(lambda fault: fault.data_effect is DataEffect.LOSES_UNSYNCED)
 INSTANT_FAULTS = list_fault_names(lambda fault: fault.duration is FaultDuration.INSTANT)
 CRASHES = ("kill", *POWER_FAILURES)
-LEAD_IN_MS = (10, 150)  # The traffic before an episode's first fault.
-BRIEF_DOWNTIME = (0.01, 0.2)  # A node that is down has all its effect at once.
+LEAD_IN_MS = (5, 100)  # The traffic before an episode's first fault.
+BRIEF_DOWNTIME = (0.005, 0.1)  # A node that is down has all its effect at once.
 BRIEF_DURATION = (0.05, 1.5)
 FEW_FAULTS_SPACING = 8  # In failovers, and at least in seconds.
 

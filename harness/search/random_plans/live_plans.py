@@ -51,7 +51,7 @@ from weaklink.harness.search.random_plans.run_size import (
 from weaklink.harness.search.random_plans.stalls import add_random_stalls
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
 from weaklink.harness.search.random_plans.valid_faults import add_valid_faults, keep_base_faults
-from weaklink.nemesis.catalog import MAINTENANCE
+from weaklink.nemesis.catalog import KILL, MAINTENANCE
 from weaklink.nemesis.scenarios.single_faults import (
     CRASHES,
     add_few_faults,
@@ -68,6 +68,7 @@ class LiveRunKind(Enum):
     """What a live run concentrates on."""
 
     MIXED = auto()  # Episodes of every scenario.
+    CRASHES = auto()  # Only brief crashes in the smallest cluster, for the most recoveries.
     BUSY = auto()  # Many requests, and long stretches without a fault to interrupt them.
     CRASH_POINTS = auto()  # A crash at each new kind of file operation, also during a catch-up.
     TWO_GROUPS = auto()  # A fault in one shard or service, while many requests wait for another.
@@ -85,6 +86,8 @@ EPISODE_SHARES: dict[LiveRunKind, dict[episodes.EpisodeDraw, float]] = {
     LiveRunKind.BUSY: {episodes.draw_busy: 0.5, episodes.draw_brief: 0.5},
     LiveRunKind.TWO_GROUPS: {episodes.draw_two_groups: 0.9, episodes.draw_brief: 0.1},
 }
+CRASH_LOAD_FACTOR = 3  # Requests are in flight at each crash, and the controller keeps up.
+ONLY_KILLS_PROBABILITY = 0.5  # Without power failures, nodes recover from the plain, faster disk.
 CATCH_UP_SHARE = 0.5  # In a run with crash points. The rest is for brief episodes.
 
 
@@ -172,9 +175,9 @@ def _choose_kind(
     if base.ops is not None or (is_base_turn and base.nemesis):
         return LiveRunKind.BASE_FAULTS
     system = current.system
-    kinds = [*[LiveRunKind.MIXED] * 4, LiveRunKind.BUSY]
+    kinds = [*[LiveRunKind.MIXED] * 3, LiveRunKind.BUSY]
     if isinstance(system, ExternalSystem):
-        kinds += [LiveRunKind.CRASH_POINTS] * 2
+        kinds += [LiveRunKind.CRASH_POINTS] * 2 + [LiveRunKind.CRASHES] * 3
     if len(system.capabilities.shard_services) > 1:
         kinds += [LiveRunKind.TWO_GROUPS] * len(kinds)
     elif len(system.services) > 1:
@@ -189,6 +192,10 @@ def _adapt_config(current: ResolvedPlan, kind: LiveRunKind, rng: Random) -> Reso
     match kind:
         case LiveRunKind.BUSY:
             return raise_load(current)
+        case LiveRunKind.CRASHES:
+            # A node without peers restarts soonest, and nothing can restore what it has lost.
+            smallest = min(list_cluster_sizes(current), default=current.plan.nodes)
+            return raise_load(try_changes(current, nodes=smallest), CRASH_LOAD_FACTOR)
         case LiveRunKind.TWO_GROUPS:
             return raise_concurrency(current)
         case LiveRunKind.CRASH_POINTS:
@@ -207,10 +214,24 @@ def _add_episodes(
     cluster = draw_cluster(current, base, experience, turn, rng).with_half_of_the_faults(turn)
     if kind is LiveRunKind.CRASH_POINTS:
         cluster, shares = _aim_at_crash_points(cluster, rng)
+    elif kind is LiveRunKind.CRASHES:
+        cluster, shares = _aim_at_crashes(cluster, rng)
     else:
         shares = EPISODE_SHARES[kind]
     faults = episodes.fill_run(cluster, shares, current.plan.seed, rng)
     return limit_episodes(_add_usable_faults(current, list(faults)), current.plan.time_limit)
+
+
+def _aim_at_crashes(
+    cluster: LiveCluster, rng: Random
+) -> tuple[LiveCluster, dict[episodes.EpisodeDraw, float]]:
+    """Return the cluster with only crashes and tasks, and the episodes for it."""
+    crashes = cluster.traits.kinds.intersection(CRASHES)
+    if not crashes:
+        return cluster, EPISODE_SHARES[LiveRunKind.MIXED]
+    if KILL.name in crashes and rng.random() < ONLY_KILLS_PROBABILITY:
+        crashes = frozenset({KILL.name})
+    return cluster.with_kinds(crashes), {episodes.draw_brief: 1}
 
 
 def _aim_at_crash_points(

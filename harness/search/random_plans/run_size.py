@@ -87,12 +87,12 @@ def choose_live_failover(experience: Experience) -> Nanos:
     return min(high, max(low, experience.failover_time or UNMEASURED_LIVE_FAILOVER))
 
 
-def raise_load(current: ResolvedPlan) -> ResolvedPlan:
+def raise_load(current: ResolvedPlan, factor: float = HIGH_LOAD_FACTOR) -> ResolvedPlan:
     """Return the plan with a higher rate, at which requests race with each other more often."""
     rate = current.plan.resolve_rate(current.workload.rate)
     if current.workload.rate > DEFAULT_RATE:  # That rate already saturates a server.
         return try_changes(current, rate=max(rate, current.workload.rate))
-    return try_changes(current, rate=max(rate, min(HIGH_RATE, HIGH_LOAD_FACTOR * rate)))
+    return try_changes(current, rate=max(rate, min(HIGH_RATE, factor * rate)))
 
 
 def raise_concurrency(current: ResolvedPlan) -> ResolvedPlan:

@@ -11,6 +11,7 @@ import contextlib
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import chain, repeat
 from typing import Any
 
 from weaklink.checker.proof.gaps import Gap
@@ -68,7 +69,7 @@ ReportedStates = dict[NodeId, NodeState | None]  # None if the node reported no 
 
 RESPONSE_TIMEOUT_S = 10.0  # For a running node to report its state or its clock.
 MIN_REPORTED_LAG_S = 1.0  # Background work can make replicas differ for a moment.
-DUMP_RETRY_DELAY_S = 0.3
+DUMP_RETRY_DELAYS_S = (0.02, 0.05, 0.1, 0.2, 0.3)  # The last one repeats.
 _HANG_CODES = (
     ErrorCode.NODE_START_TIMEOUT,
     ErrorCode.NODE_UNRESPONSIVE,
@@ -282,8 +283,9 @@ class LiveCluster(ABC):
         states = {node: state for node, state in reported.items() if state is not None}
         allowed_lag_s = max(allowed_lag, self._max_replica_stall) / SECOND
         tracker = CatchUpTracker(states, time.monotonic(), self._quiet_period_s, allowed_lag_s)
+        delays_s = chain(DUMP_RETRY_DELAYS_S, repeat(DUMP_RETRY_DELAYS_S[-1]))
         while nodes := tracker.list_awaited_nodes():
-            await asyncio.sleep(DUMP_RETRY_DELAY_S)
+            await asyncio.sleep(next(delays_s))
             tracker.record(await fetch(nodes), time.monotonic())
         for node, lag_s in tracker.measure_catch_ups().items():
             if lag_s >= MIN_REPORTED_LAG_S:

@@ -24,6 +24,7 @@ from weaklink.nemesis.actions import Role
 from weaklink.nemesis.runtime.actions import RoleTracker
 
 READY_INTERVAL_S = 0.05
+MIN_READY_INTERVAL_S = 0.005  # Some servers restart in a few milliseconds.
 # A slow start is polled less often, by this fraction of its duration so far. A check can cost the
 # server a process and a login, which would slow it down further.
 READY_BACKOFF = 0.1
@@ -40,7 +41,8 @@ class ReadinessProbe:
 
     Args:
         is_blocked: Returns whether a fault, or a peer that is down, may hold a node back.
-        backs_off: Whether to poll a slow start less often. Checks take no simulated time.
+        backs_off: Whether to poll often at first, and then less and less. In a guest, checks take
+            no simulated time.
     """
 
     def __init__(
@@ -51,6 +53,7 @@ class ReadinessProbe:
         *,
         backs_off: bool = True,
     ) -> None:
+        self._min_interval_s = MIN_READY_INTERVAL_S if backs_off else READY_INTERVAL_S
         self._max_interval_s = MAX_READY_INTERVAL_S if backs_off else READY_INTERVAL_S
         self._system = system
         self._network = network
@@ -103,7 +106,8 @@ class ReadinessProbe:
             False if `should_stop` ended the wait.
         """
         settings = self._system.service_of(member.name).node_settings
-        deadline = time.monotonic() + settings.startup_timeout_s
+        started = time.monotonic()
+        deadline = started + settings.startup_timeout_s
         address = self._network.addresses[member.name]
         process = member.process
 
@@ -123,7 +127,7 @@ class ReadinessProbe:
             check = is_serving() if until_serving else _accepts_connections(address)
             if not await _failure_reason(check, settings.ready_timeout_s):
                 break
-            await asyncio.sleep(READY_INTERVAL_S)
+            await self._pause(started, READY_INTERVAL_S)
         return True
 
     async def find_health_problem(self, member: ClusterMember) -> str:
@@ -181,8 +185,12 @@ class ReadinessProbe:
                     ErrorCode.NODE_START_TIMEOUT,
                     f"was not {state} within {timeout_s:g} s ({reason})",
                 )
-            interval_s = max(READY_INTERVAL_S, READY_BACKOFF * (time.monotonic() - started))
-            await asyncio.sleep(min(interval_s, max_interval_s))
+            await self._pause(started, max_interval_s)
+
+    async def _pause(self, started: float, max_interval_s: float) -> None:
+        """Wait between two checks of a node that has been starting since `started`."""
+        interval_s = max(self._min_interval_s, READY_BACKOFF * (time.monotonic() - started))
+        await asyncio.sleep(min(interval_s, max_interval_s))
 
     async def make_startup_error(
         self, member: ClusterMember, code: ErrorCode, event: str

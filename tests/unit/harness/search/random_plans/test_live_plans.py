@@ -43,6 +43,7 @@ from weaklink.nemesis.scenarios.production import (
     hand_over_between_majorities,
     list_production_scenarios,
 )
+from weaklink.nemesis.scenarios.single_faults import CRASHES
 from weaklink.nemesis.scenarios.timeline import Timeline
 from weaklink.nemesis.scenarios.tolerated_faults import list_maintenance_tasks
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
@@ -154,9 +155,17 @@ def test_search_draws_every_scenario() -> None:
 
 
 @pytest.mark.slow
+def test_a_third_of_the_runs_only_crash_the_smallest_cluster() -> None:
+    plans = generate("etcd", 9, FAST, fuzz={"excluded_faults": {"corrupt-file": "Slow."}})
+    crashes = {f"brief-{kind}" for kind in CRASHES}
+    sizes = [plan.nodes for plan in plans if set(list_scenarios(plan)) <= crashes]
+    assert sizes == [1, 1, 1]
+
+
+@pytest.mark.slow
 def test_crash_points_are_armed_in_every_episode_of_their_run() -> None:
     armed_runs = 0
-    for plan in generate({"name": "redis", "fsync": "always"}, 7, FAST, nodes=1):
+    for plan in generate({"name": "redis", "fsync": "always"}, 9, FAST, nodes=1):
         armed = [
             fault.options["episode"]
             for fault in plan.nemesis
