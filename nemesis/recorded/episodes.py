@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import TypeVar
@@ -33,6 +34,11 @@ class EpisodeStart(Struct, frozen=True):
     target: str
     number: int
     total: int
+
+    @property
+    def scenario(self) -> str:
+        """The name without the number that `fuzz` gives to each episode that it draws."""
+        return re.sub(r"-\d+$", "", self.name)
 
     @property
     def position(self) -> str:

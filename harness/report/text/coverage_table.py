@@ -15,6 +15,7 @@ from weaklink.harness.analysis.fault_traffic import (
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.harness.results.run_evidence import Coverage, CoverageRow, FaultCount
 from weaklink.nemesis.recorded.episodes import (
     FailoverOutcome,
@@ -55,12 +56,19 @@ def tabulate_faults(
 
 
 def tabulate_episodes(plan: Plan, history: History, faults: Sequence[FaultInterval]) -> Coverage:
-    """Return the table of a run with episodes, in the order of their first visits."""
+    """Return the table of a run with episodes, in the order of their first visits.
+
+    The episodes that `fuzz` draws from one scenario share a row. Their faults may wait for events
+    that never occur, so a visit counts if its first fault was applied.
+    """
     traffic = FaultTraffic(history)
+    is_drawn = plan.name.startswith(FUZZ_PLAN_PREFIX) and not plan.thresholds.all_faults_applied
     visits_by_name: dict[str, list[RecordedEpisode]] = {}
     for episode in find_episodes(history):
-        visits = visits_by_name.setdefault(episode.header.name, [])
-        if not (episode.outcome and episode.outcome.skipped_faults):
+        header = episode.header
+        visits = visits_by_name.setdefault(header.scenario if is_drawn else header.name, [])
+        outcome = episode.outcome
+        if not (outcome and outcome.skipped_faults) or (is_drawn and outcome.nodes):
             visits.append(episode)
 
     rows = []

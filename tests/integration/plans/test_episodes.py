@@ -344,6 +344,20 @@ def test_scheduled_fault_whose_trigger_never_occurs_ends_with_its_episode_as_unk
     assert result.exit_code == EXIT_UNKNOWN
 
 
+def test_coverage_has_one_row_for_the_drawn_episodes_of_a_scenario() -> None:
+    unreached = PAUSE | {"episode": "crash-2", "trigger": {"sends": "InstallSnapshot"}}
+    faults = [TIMED_CRASH | {"episode": f"crash-{n}", "label": f"c{n}"} for n in (1, 2)]
+    plan = make_plan(*faults, unreached, thresholds={"all_faults_applied": False})
+    _, history = run(plan)
+
+    def list_rows(name: str) -> list[tuple[str, int]]:
+        table = tabulate_episodes(replace(plan, name=name), history, find_fault_intervals(history))
+        return [(row.name, row.count) for row in table.rows]
+
+    assert list_rows("fuzz-store") == [("crash", 2)]
+    assert list_rows("store") == [("crash-1", 1), ("crash-2", 0)]
+
+
 def test_no_episode_starts_after_the_deadline_of_a_search() -> None:
     plan = make_plan(TIMED_CRASH, ISOLATE, PAUSE)
     result, _ = run(replace(plan, episode_deadline=MS))
