@@ -214,5 +214,6 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
         final_generator=ReadUntilConverged(tuple(final_reads), retry_final_reads(final_reads)),
         service_sequence=ServiceSequence(source.check_service, lambda: keys),
         checkpoint_reads=read_through_each_node(reads, nodes),
+        judges_checkpoints=not options.stale_reads,
         checkers=checkers,
     )

@@ -52,6 +52,8 @@ class RunnableTest(Struct, frozen=True):
             its events and its log messages.
         checkers: Check the history, by name.
         online_checker: Checks during the run and can stop it, if the plan has `stop_on`.
+        episode_checkers: Those of `checkers` that can judge the history after each episode.
+        stop_episodes: Lets the current episode be the last. The run then ends as usual.
         log_rules: What each node must not log.
         exports: See `Workload.exports`.
         health_check: Aborts the run if its operations never succeed.
@@ -66,6 +68,8 @@ class RunnableTest(Struct, frozen=True):
     build_interpreter: Callable[[Callable[[Op], None], Callable[[str], None] | None], Interpreter]
     checkers: Mapping[str, Checker]
     online_checker: OnlineChecker | None = None
+    episode_checkers: Mapping[str, Checker] = {}
+    stop_episodes: Callable[[], None] = lambda: None
     log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
     health_check: OperationHealthCheck | None = None
@@ -150,6 +154,9 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
     # 3. The checkers give the verdicts on the history.
     checkers = assembler.checker_builder(built, reports_state=built.system.reports_state).build()
+    workload = built.workload
+    needs_final_reads = not (workload.supports_op_list or workload.judges_checkpoints)
+    episode_checks = () if needs_final_reads else workload.checkers
 
     return RunnableTest(
         driver,
@@ -158,6 +165,8 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         partial(assembler.build_interpreter, built, generator),
         checkers,
         online_checker,
+        episode_checkers={name: checkers[name] for name in episode_checks},
+        stop_episodes=generator_builder.stop_episodes,
         log_rules=_log_rules_by_node(built.plan, built.system),
         exports=built.workload.exports,
         health_check=None

@@ -96,6 +96,7 @@ class Workload(Struct, frozen=True):
             Without them, each operation only has to succeed again after the faults.
         checkpoint_reads: Returns a generator of the reads that follow each episode, which look at
             earlier writes through each node before later faults can repair them.
+        judges_checkpoints: Whether the checkers are sound for a history that ends with those reads.
         value_size: The bytes that clients add to each value of a `write` or `cas`; see
             `harness.clients.padding`.
         rounds: For `same-state`, what sends requests and compares dumps around each episode.
@@ -125,6 +126,7 @@ class Workload(Struct, frozen=True):
     service_sequence: ServiceSequence | None = None
     value_size: int = 0
     checkpoint_reads: Callable[[], Any] | None = None  # harness.generator.GeneratorLike
+    judges_checkpoints: bool = False
     valueless_variant: Workload | None = None
     rounds: Any = None  # workloads.same_state.rounds.StateRounds or None
 

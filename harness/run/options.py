@@ -67,6 +67,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
             circumstances is saved, even if the failure is known.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
             report whether the failure reproduced.
+        checks_episodes: Whether a live run is checked after each episode, and begins no other once
+            it has an anomaly.
         is_cancelable: Whether an interrupt discards the run, without a note.
         command: The command that reproduces the run.
         started: The start time to record, with a time zone. None means now.
@@ -88,6 +90,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     accepted_failures: Mapping[str, str] = {}
     wanted_examples: Mapping[str, Sequence[Occurrences]] = {}
     replay_failure: bool = False
+    checks_episodes: bool = False
     is_cancelable: bool = False
     command: str = ""
     started: datetime | None = None

@@ -6,23 +6,27 @@ Every command that runs a plan arrives at `run_plan`, so this is the place to st
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from datetime import datetime
 
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.build.build import build_plan
+from weaklink.harness.build.build import RunnableTest, build_plan
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.check.accepted_failures import put_new_finding_first
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.check.stored_files import find_file_kinds
+from weaklink.harness.interfaces.driver import StatusCallback
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.build_identity import identify_build
 from weaklink.harness.run.driving import RunStart, build_test, enable_capture, run_and_record
+from weaklink.harness.run.episode_checks import EpisodeChecks
 from weaklink.harness.run.failure_replay import replay_failure
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.saving import RunSaver
@@ -53,7 +57,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
             test = enable_capture(test, cleanup)
 
         # 2. Drive the system through the workload and the faults, and record the history.
-        run = run_and_record(plan, test, saver.directory, options.on_status)
+        with _follow_run(plan, test, options) as on_status:
+            run = run_and_record(plan, test, saver.directory, on_status)
 
         # 3. Check the history, and compare the verdicts with what the plan expects.
         driven_s = start.elapsed_s()
@@ -75,6 +80,20 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
 
         # 5. Write the report and the results.
         return saver.finish(run, check_results, result)
+
+
+@contextmanager
+def _follow_run(
+    plan: Plan, test: RunnableTest, options: RunOptions
+) -> Iterator[StatusCallback | None]:
+    """Yield the callback for the run's progress, which may also check each episode."""
+    has_live_episodes = plan.has_episodes and test.driver.kind is DriverKind.LIVE
+    has_checks = bool(test.episode_checkers) and not plan.expects_violation
+    if options.checks_episodes and has_live_episodes and has_checks:
+        with EpisodeChecks(test, options.on_status) as checks:
+            yield checks.update
+    else:
+        yield options.on_status
 
 
 def _check_history(
