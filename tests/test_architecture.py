@@ -549,7 +549,7 @@ def find_unexplained_handlers(source: str) -> list[int]:
 
 
 def test_discarded_broad_exceptions_have_a_stated_reason() -> None:
-    """See docs/verdicts.md for the reasons that are acceptable."""
+    """Discard an exception only if it cannot change a verdict, or is reported elsewhere."""
     found = {path: find_unexplained_handlers(path.read_text()) for path in FILES}
     assert {path: lines for path, lines in found.items() if lines} == {}
 

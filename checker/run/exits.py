@@ -1,7 +1,9 @@
 """Judge the exit of a node: one ordered table, in which the first rule that applies decides.
 
-docs/verdicts.md gives the reason for each rule. The live driver calls `judge_exit`
-during a run, and `node_crashes.py` calls it on the facts that the driver has recorded.
+docs/verdicts.md summarizes the rules under "Crashes". The live driver calls `judge_exit` during a
+run, to learn whether to restart the node. `node_crashes.py` calls it on the facts that the driver
+has saved in exits.json. A process that exits while it starts is reported twice: when it ends, and
+when its start fails.
 """
 
 from __future__ import annotations
@@ -226,11 +228,12 @@ ALLOWED = ExitResult.ALLOWED
 RULES = (
     # Nothing below may excuse a crash.
     Rule(ExitRule.FATAL_SIGNAL, _Case.is_new_crash, INVALID, Restart.SOON),
+    # A program may abort on its faulty disk while a fault shuts it down.
     Rule(ExitRule.STOPPED, lambda case: case.is_during(Occasion.STOPPING), ALLOWED),
-    # The second chance of a node that exited while it was cut off.
+    # The second chance of a node that exited while it was cut off. That exit left the run unknown.
     Rule(ExitRule.FAILS_WHEN_HEALTHY, _Case.fails_when_healthy, INVALID),
     Rule(ExitRule.RETRY_UNCLEAR, lambda case: case.is_during(Occasion.RETRY), ALLOWED),
-    # Disk faults.
+    # Refusing a full, failing or damaged disk is correct, but the node must recover afterwards.
     Rule(ExitRule.START_REFUSED, _Case.refuses_to_start, ExitResult.REFUSED),
     Rule(
         ExitRule.DISK_FULL,
@@ -249,7 +252,7 @@ RULES = (
     Rule(ExitRule.RESTART_TIMEOUT, _Case.has_restart_timed_out, INVALID),
     Rule(ExitRule.RESTART_IMPOSSIBLE, lambda case: case.is_during(Occasion.RESTART), UNKNOWN),
     Rule(ExitRule.FINISHED_JOB, _Case.looks_like_job, UNKNOWN),
-    # Nodes that are leaving or joining. Their fault starts them again.
+    # Many programs exit when they are removed, or cannot join. Their fault starts them again.
     Rule(ExitRule.ABSENT_START, _Case.is_absent_start, ALLOWED),
     Rule(ExitRule.ABSENT_DAMAGED, _Case.is_absent_and_damaged, ALLOWED),
     Rule(ExitRule.ABSENT_UNEXPLAINED, _Case.is_absent_without_excuse, ExitResult.GAP),
@@ -257,7 +260,7 @@ RULES = (
     # Nodes that a fault has hit.
     Rule(ExitRule.FAULT_TARGET, _Case.is_fault_target, ALLOWED),
     Rule(ExitRule.DAMAGED, _Case.rejects_damage, ALLOWED, Restart.SOON),
-    # Nodes that the plan restarts.
+    # Nodes that the plan restarts. A starting process may need any peer, so any fault explains it.
     Rule(ExitRule.CLEAN_EXIT, _Case.is_restarted_after_clean_exit, ALLOWED, Restart.SOON),
     Rule(ExitRule.AFTER_FAULT, _Case.is_restarted_after_fault, ALLOWED, Restart.SOON),
     Rule(ExitRule.AFTER_STALL, _Case.is_restarted_after_stall, ALLOWED, Restart.SOON),

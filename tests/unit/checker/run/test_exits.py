@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Iterator
 
 import pytest
 from msgspec.structs import replace
 
-from tests.support.manual import read_section
 from tests.support.node_exits import make_exit
 from weaklink.checker.run.exits import RULES, ExitRule, judge_exit
 from weaklink.harness.base.durations import SECOND
@@ -135,11 +133,6 @@ def test_table() -> None:
 
 def test_table_has_an_example_of_each_rule() -> None:
     assert {rule for _, rule, _, _ in ROWS} == {rule.name for rule in RULES} == set(ExitRule)
-
-
-def test_documentation_lists_the_rules_in_order() -> None:
-    section = read_section("verdicts.md", "Exits of nodes")
-    assert re.findall(r"(?m)^\| `([a-z-]+)` \|", section) == [rule.name for rule in RULES]
 
 
 def list_all_exits(ending: str) -> Iterator[NodeExit]:
