@@ -1,6 +1,18 @@
 """Find the figures that show a plan's clients and their placement, and not the system's ability.
 
-docs/experiments.md states the semantics, under "What limits a figure".
+docs/experiments.md explains the labels, under "What limits a figure". Each rests on these
+measurements of a phase, with the thresholds below:
+
+- Forwarding limits a latency if both the median through followers and the figure itself exceed
+  those at the leader, or if no request went to the leader. It limits the throughput of too few
+  clients if it adds to the time that they wait. It is not reported if a node was saturated.
+- Servers are idle if most requests were reads, and a node had a small share both of the reads and
+  of the clients' time. That is not reported if the clients are the limit, if no simulated node was
+  saturated, or if all reads involve the leader.
+- The rate is the limit if the clients reached it, and their requests were served.
+- The number of clients is the limit if they are unpaced, all requests succeeded about as quickly
+  as those of the service check, and no node was saturated.
+- Waiting clients are the limit if they missed the rate, and were all blocked for a while.
 """
 
 from __future__ import annotations
