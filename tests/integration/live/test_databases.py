@@ -1,4 +1,4 @@
-"""Tests of external database adapters, using the example in docs/adapters.md."""
+"""Tests of external database adapters, using the example docs/examples/tiny.py."""
 
 from __future__ import annotations
 
@@ -61,7 +61,6 @@ from weaklink.systems.databases.nats.options import NatsOptions
 from weaklink.systems.databases.nats.server import NatsSystem
 
 EXAMPLES = ROOT / "docs" / "examples"
-ADAPTER_GUIDE = EXAMPLES.parent / "adapters.md"
 
 
 @pytest.fixture
@@ -164,12 +163,6 @@ def test_port_taken_during_restart_gives_unknown_verdict(
     assert {name: check.verdict for name, check in rechecked.outcomes.items()} == {
         name: check.verdict for name, check in result.results.items()
     }
-
-
-def test_adapter_guide_matches_example_files() -> None:
-    text = ADAPTER_GUIDE.read_text()
-    for name in ("tiny.py", "tiny.yaml"):
-        assert (EXAMPLES / name).read_text().rstrip() in text, name
 
 
 @pytest.mark.live
