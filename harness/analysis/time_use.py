@@ -1,4 +1,4 @@
-"""Account for the wall time of live runs. docs/fuzzing.md states the semantics."""
+"""Account for the wall time of live runs."""
 
 from __future__ import annotations
 
