@@ -223,7 +223,7 @@ families:
     introduction: >
       Each row of these graphs is a transaction, with its reads and writes of the keys that matter.
       An arrow joins the two that force an order, and has the number of the sentence that explains it. [Isolation
-      levels](../../transactions.md#transaction-isolation-levels-and-anomalies) says which level forbids which anomaly.
+      levels](../../transactions.md#levels) says which level forbids which anomaly.
     examples:
       - kind: transaction-anomaly/lost-update
         title: Lost update
