@@ -95,4 +95,77 @@ class PartialLinearization(Struct, frozen=True):
     covers_full_prefix: bool = False
 
 
-Exhibit = ClientPeriod | QuotedLogEntry | PartialLinearization
+class DiagramStep(Struct, frozen=True, omit_defaults=True):
+    """A step of a node or a client in a space-time diagram.
+
+    Attributes:
+        time: When it took the step.
+        node: The node or client.
+        claim: What the step means, in words that follow `node`, such as "votes for n2".
+        actions: Its input, and then the disk writes and messages that matter, in order.
+        changes: The fields of the node's state that it changed, such as "term 2 → 3".
+        is_culprit: Whether it violated the rule.
+    """
+
+    time: Nanos
+    node: str
+    claim: str
+    actions: tuple[str, ...] = ()
+    changes: tuple[str, ...] = ()
+    is_culprit: bool = False
+
+
+class DiagramMessage(Struct, frozen=True, omit_defaults=True):
+    """A message in a space-time diagram.
+
+    Attributes:
+        source: Its sender.
+        target: Its recipient.
+        type: A short name, such as "AppendEntries".
+        sent: When it left the sender.
+        received: When it was handled, or None if that did not happen before the violation.
+        sending_step: The index of the step that sent it, if the diagram has that.
+        receiving_step: The index of the step that handled it, if the diagram has that.
+        is_lost: Whether it was dropped.
+        is_culprit: Whether sending it violated the rule.
+    """
+
+    source: str
+    target: str
+    type: str
+    sent: Nanos
+    received: Nanos | None = None
+    sending_step: int | None = None
+    receiving_step: int | None = None
+    is_lost: bool = False
+    is_culprit: bool = False
+
+
+class SpaceTimeDiagram(Struct, frozen=True, omit_defaults=True):
+    """The steps and messages that show how a rule of a protocol was violated.
+
+    Attributes:
+        code: The code of the rule.
+        message: What the violating step did wrong.
+        steps: The steps in time order.
+        messages: The messages that they sent or handled.
+        states: The named fields of the main nodes' states at the violation.
+        harm: A sentence about what the clients saw when the run continued.
+    """
+
+    code: str
+    message: str
+    steps: tuple[DiagramStep, ...]
+    messages: tuple[DiagramMessage, ...] = ()
+    states: dict[str, dict[str, str]] = {}
+    harm: str = ""
+
+    def __post_init__(self) -> None:
+        """Raise ValueError if there is no step, or a message refers to one that does not exist."""
+        indices = [0, *(i for m in self.messages for i in (m.sending_step, m.receiving_step))]
+        for index in indices:
+            if index is not None and not 0 <= index < len(self.steps):
+                raise ValueError(f"the diagram has no step {index}")
+
+
+Exhibit = ClientPeriod | QuotedLogEntry | PartialLinearization | SpaceTimeDiagram

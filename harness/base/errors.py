@@ -20,10 +20,13 @@ import sysconfig
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from traceback import walk_tb
-from typing import Any, NamedTuple, Self, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypedDict, Unpack
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.suggestions import find_suggestion
+
+if TYPE_CHECKING:
+    from weaklink.harness.base.cited_steps import CitedStep
 
 
 class ErrorFields(TypedDict, total=False):
@@ -230,10 +233,26 @@ class InvariantViolationError(WeaklinkError):
         code: A kebab-case name for the invariant, such as "election-safety". Violations with the
             same code count as one failure. Without a code, they are grouped by their message,
             ignoring numbers and node names.
+        steps: The earlier steps that explain the violation, most important first. Its picture shows
+            up to seven, besides the violating step.
+        effect: The effect of the violating step that is wrong, such as a `Send`, if there is one.
         **fields: Structured details, such as `node`.
     """
 
     code: str = ErrorCode.INVARIANT_VIOLATED
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        code: str = "",
+        steps: Sequence[CitedStep] = (),
+        effect: object = None,
+        **fields: Unpack[ErrorFields],
+    ) -> None:
+        super().__init__(message, code=code, **fields)
+        self.steps = list(steps)
+        self.effect = effect
 
 
 def describe_exception(error: BaseException) -> ErrorInfo:

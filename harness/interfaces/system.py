@@ -124,7 +124,10 @@ class StepMonitor(Protocol):
 
 
 class StepChecker:
-    """The base class of an `InvariantChecker` that also checks each step of nodes or clients."""
+    """The base class of an `InvariantChecker` that also checks each step of nodes or clients.
+
+    Return one from `StateMachineSystem.invariants`. Any other object with these methods works too.
+    """
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Check the invariants of the nodes' states. By default, there are none."""
@@ -141,8 +144,12 @@ class StepChecker:
 
 
 def get_step_checker(checker: InvariantChecker) -> StepChecker:
-    """Return `checker` if it checks steps, and otherwise a checker that monitors nothing."""
-    return checker if isinstance(checker, StepChecker) else StepChecker()
+    """Return the monitors that `checker` creates, whether or not it is a `StepChecker`."""
+    step_checker = StepChecker()
+    for method in ("monitor_node", "monitor_client"):
+        if hasattr(checker, method):
+            setattr(step_checker, method, getattr(checker, method))
+    return step_checker
 
 
 class NullInvariantChecker(InvariantChecker):

@@ -38,6 +38,7 @@ MAX_ALWAYS_RARE_CALLS = 9  # However short the run, a function with so few calls
 MAX_VALUE_WIDTH = 260
 MAX_STRING_WIDTH = 60
 MAX_BRIEF_WIDTH = 200
+MAX_SUMMARY_WIDTH = 150
 MAX_STATE_WIDTH = 40
 MAX_STATE_FIELDS = 32
 _SCALAR_TYPES = frozenset({str, int, bool, type(None)})
@@ -151,6 +152,26 @@ class ValueFormatter:
             text = self._format_fields(fields, MAX_NESTING, brief=True)
         return name, _shorten(text, MAX_BRIEF_WIDTH)
 
+    def summarize(self, value: Any) -> str:
+        """Format a message or a record for a picture, with those of its fields that fit.
+
+        >>> ValueFormatter(lambda text: text).summarize(ReportState("role", {"n1": "x " * 99}))[:34]
+        'ReportState(kind=role, data={n1: x'
+        """
+        if not isinstance(value, Struct):
+            return f"({self.format(value, MAX_SUMMARY_WIDTH, brief=True)})"
+        texts = {
+            name: f"{name}={self._format_nested(item, MAX_NESTING, brief=True)}"
+            for name, item in _list_fields(value).items()
+        }
+        omitted = []
+        while sum(len(text) + 2 for text in texts.values()) > MAX_SUMMARY_WIDTH:
+            longest = max(texts, key=lambda name: len(texts[name]))
+            del texts[longest]
+            omitted = ["…"]
+        fields = ", ".join([*texts.values(), *omitted])
+        return f"{type(value).__name__}({fields.replace('… ', '…')})"
+
     def format_state(self, fields: Mapping[str, object]) -> dict[str, str]:
         """Format the result of `NodeStateMachine.describe_state`."""
         return {
@@ -225,7 +246,7 @@ class StepDescriber:
 
     def __init__(self, steps: Sequence[RecordedStep], formatter: ValueFormatter) -> None:
         self.formatter = formatter
-        self._step_count = len(steps)
+        self._step_count = count_inspected_steps(steps)
         self._call_counts = count_function_calls(steps)
         self._change_counts = Counter(
             _SUBSCRIPT.sub("", name) for step in steps for name in step.changes
@@ -288,6 +309,11 @@ class StepDescriber:
 def count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
     """Count the steps in which each function ran."""
     return Counter(function for step in steps for function in step.functions)
+
+
+def count_inspected_steps(steps: Sequence[RecordedStep]) -> int:
+    """Count the steps whose functions are known."""
+    return sum(1 for step in steps if step.functions)
 
 
 def truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:

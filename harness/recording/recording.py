@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from weaklink.checker.proof.exhibits import SpaceTimeDiagram
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.results.run_directory import safe_read_json
@@ -139,6 +140,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
         stops: The `(time, node)` at which a node exited, or its states ceased to be recorded.
         divergence: Where two replicas first differed, if a replay has shown that.
         watched_op: In a run without a violation, the invocation around which it was recorded.
+        diagram: The steps and messages that explain a violated rule, if one ended the run.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -150,6 +152,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
     stops: tuple[tuple[Nanos, NodeId], ...] = ()
     divergence: ReplicaDivergence | None = None
     watched_op: int | None = None
+    diagram: SpaceTimeDiagram | None = None
 
     def __post_init__(self) -> None:
         """Raise ValueError if a step refers to a message that does not exist."""
@@ -166,3 +169,13 @@ def load_recording(run_dir: Path) -> Recording | None:
     """
     path = run_dir / RECORDING_FILE
     return safe_read_json(path, Recording) if path.exists() else None
+
+
+class _DiagramOnly(Struct):
+    diagram: SpaceTimeDiagram | None = None
+
+
+def load_diagram(run_dir: Path) -> SpaceTimeDiagram | None:
+    """Load only the diagram of a run's recording, if there is one. Raise like `load_recording`."""
+    path = run_dir / RECORDING_FILE
+    return safe_read_json(path, _DiagramOnly).diagram if path.exists() else None

@@ -6,14 +6,13 @@ effects. A run has thousands of steps. Its recording ranks the most relevant:
 - the step that violated an invariant, or the steps that completed the conflicting operations;
 - the step after which the states of two replicas first differed;
 - the chain of messages that led to each of these;
-- the steps in which a field reached a number that the violation names, such as an index or term;
+- the steps that a violated rule cites;
 - restarts, each with the node's last disk write before it;
 - the latest steps that ran rarely executed code.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
@@ -29,41 +28,38 @@ from weaklink.harness.interfaces.state_machine import (
 )
 from weaklink.harness.recording.recorded_steps import (
     START,
-    CollectionSize,
     RecordedStep,
     count_function_calls,
+    count_inspected_steps,
 )
 
 MAX_STEPS = 20
 MAX_CHAIN_LENGTH = 6  # How many messages are followed backwards from a step.
 MAX_STEPS_PER_HEURISTIC = 6
 MAX_TRACED_OPS = 4  # Operations whose messages are followed.
-MAX_CROSSINGS = 3  # A field that passes a number more often explains nothing.
 OTHER_NODE_AGE_FACTOR = 5  # A step of an uninvolved node counts as this many times older.
 RARE_FRACTION = 0.03  # A function is rare if it runs in at most this fraction of the steps.
 
 
 def select_invariant_steps(
-    steps: Sequence[RecordedStep], last: int, message: str
+    steps: Sequence[RecordedStep], claims: Mapping[int, str], message: str
 ) -> dict[int, str]:
     """Select the state machine steps that best explain an invariant violation.
 
     Args:
         steps: All steps of the run.
-        last: The index of the step that violated the invariant.
+        claims: What the violation's diagram says of each of its steps, by index. The first is the
+            step that violated the invariant.
         message: The description of the violation.
 
     Returns:
         A map from step index to the reason for showing it (or ""), most important first.
     """
-    tokens = re.findall(r"[\w-]+", message)
-    nodes = {steps[last].node} | {step.node for step in steps}.intersection(tokens)
-    selected = {last: f"after this step: {message}"}
+    last = next(iter(claims))
+    nodes = {steps[index].node for index in claims}
+    selected = {**claims, last: f"after this step: {message}"}
     _extend_selection(selected, _follow_causes(steps, last))
     _extend_selection(selected, _find_restarts(steps, nodes))
-    _extend_selection(
-        selected, islice(_find_value_crossings(steps, set(tokens), nodes), MAX_STEPS_PER_HEURISTIC)
-    )
     _extend_selection(selected, _find_rare_steps(steps, nodes, selected))
     return selected
 
@@ -227,41 +223,6 @@ def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:
     return step.node == node and any(isinstance(effect, kinds) for effect in step.effects)
 
 
-def _find_value_crossings(
-    steps: Sequence[RecordedStep], tokens: set[str], nodes: set[NodeId]
-) -> Iterator[tuple[int, str]]:
-    """Yield the steps at which a node's state passed a number named in a violation.
-
-    For example, if the violation's message mentions index 42, this finds the step at which a field
-    reached 42 or fell below it. `tokens` are the words and numbers of that message. Each item is
-    `(index in steps, description of the change)`.
-
-    A field that passes a number more than three times is ignored. A single-digit number counts only
-    if the message also names the field. Steps that ran on `nodes` come first. Within each group,
-    the latest step comes first.
-    """
-    numbers = {int(token) for token in tokens if token.isdecimal() and len(token) < 20}
-    crossings: dict[tuple[NodeId, str, int], list[int]] = {}
-    for i, step in enumerate(steps):
-        for name, (old, new) in step.changes.items():
-            if type(old) in (int, CollectionSize) and type(new) is type(old):
-                for number in numbers:
-                    is_relevant = number > 9 or name.rpartition(".")[2] in tokens
-                    if is_relevant and min(old, new) < number <= max(old, new) < 10 * number:
-                        crossings.setdefault((step.node, name, number), []).append(i)
-
-    reasons = {}
-    for (_, name, number), indexes in reversed(crossings.items()):
-        if len(indexes) > MAX_CROSSINGS:
-            continue
-        for i in indexes:
-            _, new = steps[i].changes[name]
-            verb = "reaches" if new >= number else "falls below"
-            reasons[i] = f"{name} {verb} {number}"
-    for i in sorted(reasons, key=lambda i: (steps[i].node not in nodes, -i)):
-        yield i, reasons[i]
-
-
 def _find_rare_steps(
     steps: Sequence[RecordedStep], nodes: set[NodeId], selected: Iterable[int]
 ) -> Iterator[tuple[int, str]]:
@@ -272,11 +233,8 @@ def _find_rare_steps(
     Recent steps come first, with a strong preference for steps that ran on `nodes`.
     """
     call_counts = count_function_calls(steps)
-    uncovered = {
-        function
-        for function, count in call_counts.items()
-        if count <= max(RARE_FRACTION * len(steps), 2)
-    }
+    max_count = max(RARE_FRACTION * count_inspected_steps(steps), 2)
+    uncovered = {function for function, count in call_counts.items() if count <= max_count}
     uncovered -= {function for i in selected for function in steps[i].functions}
     age = {
         i: (len(steps) - i) * (1 if step.node in nodes else OTHER_NODE_AGE_FACTOR)

@@ -12,7 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from weaklink.checker.proof.anomaly import Anomaly
     from weaklink.harness.base.run_notes import RunNote
+    from weaklink.harness.history.history import History
     from weaklink.harness.results.checked_run import CheckedRun
     from weaklink.harness.results.job_status import JobStatus
 
@@ -36,6 +38,13 @@ def write_report(run: CheckedRun, *, plot_command: str = "") -> list[RunNote]:
     from weaklink.harness.report import run_report
 
     return run_report.write_report_files(run, plot_command)
+
+
+def write_harm_plot(run_dir: Path, history: History, check: str, anomaly: Anomaly) -> None:
+    """Plot the anomaly that a client saw when a run was continued past a violated rule."""
+    from weaklink.harness.report import anomaly_files, rule_plots
+
+    rule_plots.plot_harm(run_dir / anomaly_files.ANOMALIES_DIR, history, check, anomaly)
 
 
 def write_results_index(

@@ -8,16 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.codes import FindingCode
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.history.history import History
+from weaklink.harness.recording.recording import load_diagram
+from weaklink.harness.report import rule_plots
 from weaklink.harness.report.plots import anomaly as picture, replicas
 from weaklink.harness.report.proof_view import ProofView
+from weaklink.harness.report.rule_plots import HARM_PLOT, RULE_PLOT
 from weaklink.harness.report.text.verdicts import format_anomaly_title
 from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.nemesis.recorded.intervals import FaultInterval
@@ -29,7 +34,7 @@ ELEMENTS_PLOT = "replica-elements"
 STATES_PLOT = "replica-states"
 
 _MISSING_ELEMENT_CODES = (FindingCode.ELEMENT_LOST, FindingCode.ELEMENT_MISSING_ON_NODE)
-_RESERVED_STEMS = ("index", ELEMENTS_PLOT, STATES_PLOT)
+_RESERVED_STEMS = ("index", ELEMENTS_PLOT, STATES_PLOT, RULE_PLOT, HARM_PLOT)
 
 
 class _PlannedPlot(NamedTuple):
@@ -51,11 +56,13 @@ def write_anomaly_plots(
 
     The plots follow the order of `results`. An anomaly's file is <key or number>.svg. If a check
     found that replicas lack data, a plot of what each one holds precedes those of its anomalies.
+    A violated rule of a protocol, which the recording explains, comes before all of them.
     """
     directory = run_dir / ANOMALIES_DIR
     _remove_old_output(directory)
     plots: list[tuple[str, Path]] = []
-    for title, stem, draw in _plan_plots(history, results, faults, render_errors):
+    planned = [*_plan_rule_plots(run_dir, history, faults)] if "invariants" in results else []
+    for title, stem, draw in chain(planned, _plan_plots(history, results, faults, render_errors)):
         path = directory / f"{stem}.svg"
         if any(path == written for _, written in plots):  # Two checks found the same loss.
             continue
@@ -64,6 +71,21 @@ def write_anomaly_plots(
             draw(path, png=not plots)
             plots.append((title, path))
     return plots
+
+
+def _plan_rule_plots(
+    run_dir: Path, history: History, faults: Sequence[FaultInterval]
+) -> Iterator[_PlannedPlot]:
+    """Yield the plot of a violated rule, and that of its harm, which was drawn beforehand."""
+    try:
+        diagram = load_diagram(run_dir)
+    except UserError:  # The run's page says that the file is damaged.
+        return
+    if diagram:
+        draw = partial(rule_plots.plot_rule, diagram=diagram, history=history, faults=faults)
+        yield _PlannedPlot(rule_plots.RULE_TITLE, RULE_PLOT, draw)
+        if (run_dir / ANOMALIES_DIR / f"{HARM_PLOT}.svg").is_file():
+            yield _PlannedPlot(rule_plots.HARM_TITLE, HARM_PLOT, lambda path, png: None)
 
 
 def _plan_plots(
@@ -117,7 +139,7 @@ def _plan_replica_plot(
 def _remove_old_output(directory: Path) -> None:
     """Delete the plots and pages of an earlier report from `directory`."""
     for path in sorted(directory.glob("*")):
-        if path.suffix in OUTPUT_SUFFIXES:
+        if path.suffix in OUTPUT_SUFFIXES and path.stem != HARM_PLOT:
             path.unlink()
     if directory.is_dir() and not any(directory.iterdir()):
         directory.rmdir()

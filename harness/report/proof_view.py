@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.codes import FindingCode, find_rule
-from weaklink.checker.proof.exhibits import ClientPeriod
+from weaklink.checker.proof.exhibits import ClientPeriod, SpaceTimeDiagram
 from weaklink.checker.proof.proof import OTHER_VALUE, ProofEdge
 from weaklink.checker.proof.transaction_rules import state_transaction_rule
 from weaklink.harness.base.durations import Nanos
@@ -141,6 +141,11 @@ class ProofView:
         return {index: self.calls[index] for index in sorted(indices[-max_count:])}
 
     # The argument
+
+    @property
+    def diagram(self) -> SpaceTimeDiagram | None:
+        """The steps of the nodes, if the proof is about those instead of operations."""
+        return next(iter(self.proof.list_exhibits(SpaceTimeDiagram)), None)
 
     @cached_property
     def is_about_transactions(self) -> bool:

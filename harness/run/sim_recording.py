@@ -6,6 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
@@ -28,6 +30,7 @@ from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import HISTORY_FILE, load_results, safe_read_bytes
 from weaklink.harness.run.driving import OpRecorder, build_test, run_and_record
+from weaklink.harness.run.harm import find_harm
 from weaklink.harness.run.recording_hint import is_safe_to_simulate
 
 
@@ -127,6 +130,9 @@ def record_simulated_run(
             )
             return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
 
+        if recording.diagram:
+            harm = find_harm(run_dir, run, outcomes, imports_plugins=imports_plugins)
+            recording = replace(recording, diagram=replace(recording.diagram, harm=harm))
         save_recording(run_dir, recording)
     except Exception as error:
         message = f"the steps could not be traced: {type(error).__name__}: {error}"

@@ -43,6 +43,7 @@ _HOMES = {
     "checker.properties.kafka": "KafkaChecker",
     "checker.zookeeper": "ZooKeeperChecker",
     "harness.api": "run run_matrix start",
+    "harness.base.cited_steps": "CitedStep",
     "harness.base.durations": "SECOND parse_duration",
     "harness.base.errors": "FaultError InfrastructureError InvariantViolationError",
     "harness.base.options": "Duration OptionError Options",
@@ -64,7 +65,8 @@ _HOMES = {
     " SetTimer make_node_state",
     "harness.interfaces.liveness": "ClusterHealth LivenessRule",
     "harness.interfaces.guarantees": "Guarantee SettingRange",
-    "harness.interfaces.system": "StateMachineSystem System SystemCapabilities plugin",
+    "harness.interfaces.system": "StateMachineSystem StepChecker StepMonitor System"
+    " SystemCapabilities plugin",
     "harness.interfaces.workload": "Workload",
     "harness.history.history": "History dump_jsonl",
     "harness.history.op": "Op fail info invoke ok",

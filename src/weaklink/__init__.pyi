@@ -58,6 +58,7 @@ from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
 from weaklink.checker.transactions import TransactionChecker as TransactionChecker
 from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
 from weaklink.harness.api import run as run, run_matrix as run_matrix
+from weaklink.harness.base.cited_steps import CitedStep as CitedStep
 from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration
 from weaklink.harness.base.errors import (
     FaultError as FaultError,
@@ -131,6 +132,8 @@ from weaklink.harness.interfaces.state_machine import (
 )
 from weaklink.harness.interfaces.system import (
     StateMachineSystem as StateMachineSystem,
+    StepChecker as StepChecker,
+    StepMonitor as StepMonitor,
     System as System,
     SystemCapabilities as SystemCapabilities,
     plugin as plugin,

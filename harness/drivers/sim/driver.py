@@ -129,7 +129,11 @@ def infrequent_gc() -> Iterator[None]:
 
 
 class SimRun:
-    """The main loop of one run. It executes the interpreter's commands and checks invariants."""
+    """The main loop of one run. It executes the interpreter's commands and checks invariants.
+
+    Attributes:
+        violation: The violated invariant or step rule that ended the run, if any.
+    """
 
     def __init__(
         self,
@@ -145,6 +149,7 @@ class SimRun:
             config.system.invariants() if options.invariants else NullInvariantChecker()
         )
         self._invariant_checks = 0
+        self.violation: InvariantViolationError | None = None
         self._commands: list[DriverCommand | None] = []  # None ends the run.
         self._final_dumps: dict[NodeId, NodeState] = {}
         # The event count at which `_handle_event_limit` is due. It must be exact, so that a replay
@@ -249,6 +254,7 @@ class SimRun:
             else:
                 self._final_dumps = self._final_dumps or cluster.node_states()
         except InvariantViolationError as error:
+            self.violation = error
             violation = error.info.with_context(time_ns=self.time())
         except (Exception, SystemExit) as error:
             name = self._find_crashed_node(error)

@@ -53,6 +53,7 @@ from weaklink.harness.recording.recorded_steps import (
     ValueFormatter,
 )
 from weaklink.harness.recording.recording import MessageOutcome, StateRecord
+from weaklink.harness.recording.rule_diagram import RuleViolation
 
 
 class StopReplay(BaseException):
@@ -67,20 +68,14 @@ class ReplayScope(Struct, frozen=True):
         compared: A part of `windows` in which a replica is dumped after each of its steps.
         keys: The argument of `describe_state`.
         end: When the replay stops, which is no later than the end of the first run.
+        citable_from: From when every step is kept, without its details, so that a rule can cite it.
     """
 
     windows: Sequence[TimeWindow]
     compared: Sequence[TimeWindow]
     keys: Sequence[Any]
     end: Nanos
-
-
-class StepViolation(Struct, frozen=True):
-    """A violation by the step with index `step`, found when `step_count` steps were recorded."""
-
-    message: str
-    step: int
-    step_count: int
+    citable_from: Nanos
 
 
 class _StepInvariants(StepChecker):
@@ -96,7 +91,7 @@ class _StepInvariants(StepChecker):
         self._steps = steps
         self._suspect = 0
         self.unchecked: dict[NodeId, int] = {}  # Each node's latest step, if not yet checked.
-        self.violation: StepViolation | None = None
+        self.violation: RuleViolation | None = None
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Check the invariants at a point at which the first run checked them."""
@@ -130,7 +125,7 @@ class _StepInvariants(StepChecker):
             try:
                 self._step_checker.check(visible)
             except InvariantViolationError as error:
-                self.violation = StepViolation(error.info.message, self._suspect, len(self._steps))
+                self.violation = RuleViolation(error, self._suspect, len(self._steps))
             if not hidden:
                 return
 
@@ -191,7 +186,7 @@ class RecordingSystem(DelegatingSystem):
     """A wrapper around a system that records a run of it.
 
     It records every step in the scope's windows. Outside them, it records the steps that start a
-    node, or that report a role or the members.
+    node, that report a role or the members, or that a violated rule may cite.
 
     Attributes:
         run: The run, which the caller drives.
@@ -224,9 +219,13 @@ class RecordingSystem(DelegatingSystem):
         )
 
     @property
-    def violation(self) -> StepViolation | None:
+    def violation(self) -> RuleViolation | None:
         """The first violation of an invariant, which may precede the one that ended the run."""
-        return self._invariants.violation if self._invariants else None
+        if self._invariants and self._invariants.violation:
+            return self._invariants.violation
+        if self.run.violation and self._steps:
+            return RuleViolation(self.run.violation, len(self._steps) - 1, len(self._steps))
+        return None
 
     @property
     def samples(self) -> list[StateSample]:
@@ -236,6 +235,10 @@ class RecordingSystem(DelegatingSystem):
     def finish(self) -> RawRecording:
         """Return what was recorded. Call this when the run has ended."""
         self._states.advance(self.time())
+        if self.run.violation:  # A monitor ends the run before the step's messages are sent.
+            for queue in self._queues.outgoing.values():
+                for message in queue:
+                    self.on_message(message)
         return RawRecording(
             tuple(self.run.cluster.nodes),
             self._scope.windows,
@@ -310,14 +313,18 @@ class RecordingSystem(DelegatingSystem):
             message.outcome = MessageOutcome.DELIVERED
             message.received = step.time
         if step.kind == START or is_in_windows(step.time, self._scope.windows):
-            if step.kind != START and self._invariants and self._invariants.unchecked:
-                self._invariants.check_steps(self.run.cluster.durable_machines())
+            if self._invariants and self._invariants.unchecked:
+                machines = self.run.cluster.durable_machines()
+                if step.kind == START:  # The node has yet to read its disk.
+                    machines.pop(step.node, None)
+                self._invariants.check_steps(machines)
             index: int | None = self._add_step(step, message)  # First, since the call may raise.
             effects = self._inspect_call(machine, step, now, call)
         else:
             self._snapshots.pop(step.node, None)
             effects = _collect_effects(step, call)
-            index = self._add_step(step, message) if step.is_milestone else None
+            is_kept = step.time >= self._scope.citable_from or step.is_milestone
+            index = self._add_step(step, message) if is_kept else None
         if index is not None:
             step.effects = self._preserve(step.effects)
             if step.node in self.run.cluster.nodes:

@@ -5,7 +5,7 @@ The same seed reproduces the run, so the first run needs no tracing overhead.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -21,12 +21,7 @@ from weaklink.harness.drivers.sim.divergence import (
 )
 from weaklink.harness.drivers.sim.driver import SimRun, infrequent_gc
 from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.drivers.sim.recording_system import (
-    RecordingSystem,
-    ReplayScope,
-    StepViolation,
-    StopReplay,
-)
+from weaklink.harness.drivers.sim.recording_system import RecordingSystem, ReplayScope, StopReplay
 from weaklink.harness.interfaces.driver import DriverConfig, DriverResult, InterpreterPort
 from weaklink.harness.recording.builder import build_recording
 from weaklink.harness.recording.focus import (
@@ -37,6 +32,7 @@ from weaklink.harness.recording.focus import (
 )
 from weaklink.harness.recording.recorded_steps import RecordedStep, ValueFormatter
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence
+from weaklink.harness.recording.rule_diagram import build_diagram
 from weaklink.harness.recording.step_selection import (
     select_divergence_steps,
     select_invariant_steps,
@@ -44,7 +40,8 @@ from weaklink.harness.recording.step_selection import (
 )
 
 TRACED_EVENTS = 8_000  # Roughly how many events around the violations are traced.
-WATCHED_EVENTS = 4_000  # The same for a run without a violation, for whose page the user waits.
+CITABLE_EVENTS = 40_000  # Roughly how far back a violated rule can cite a step.
+WATCHED_EVENTS = 4_000  # How many are traced in a run without a violation, whose user is waiting.
 STATE_SAMPLES = 200  # How often the replicas' states are sampled in the search for a divergence.
 COMPARED_EVENTS = 2_000  # Roughly how many events before a differing sample are compared singly.
 
@@ -100,9 +97,8 @@ def replay_with_trace(
         focus = replace(focus, time=first_run.metrics["simulated_end"])
     if samples:
         focus = replace(focus, origin=samples[-1].time)
-    system = RecordingSystem(
-        config, interpreter, _choose_scope(config, first_run, focus), formatter
-    )
+    scope = _choose_scope(config, first_run, focus)
+    system = RecordingSystem(config, interpreter, scope, formatter)
     ending = _drive_replay(system.run, first_run)
     if first_run.violation and not ending:
         return None
@@ -110,25 +106,32 @@ def replay_with_trace(
     steps = raw.steps
 
     violation = system.violation
-    if ending and steps and not violation:
-        violation = StepViolation(ending.message, len(steps) - 1, len(steps))
+    origin = violation.step if violation else len(steps) - 1
+    has_ended = bool(violation or (ending and steps))
+    diagram = None
+    claims: dict[int, str] = {}
     chosen = {}
-    if violation and steps[violation.step].time <= focus.time:
+    if violation and steps[origin].time <= focus.time:
+        complete = merge_windows([*scope.windows, (scope.citable_from, scope.end)])
+        start = max((start for start, _ in complete if start <= steps[origin].time), default=0)
+        diagram, claims = build_diagram(raw, violation, start, formatter)
         earlier = steps[: violation.step_count]
-        chosen = select_invariant_steps(earlier, violation.step, violation.message)
-        focus = replace(focus, origin=steps[violation.step].time)
+        chosen = select_invariant_steps(earlier, claims, violation.error.info.message)
+        focus = replace(focus, origin=steps[origin].time)
+    elif ending and steps:  # A node crashed.
+        chosen = select_invariant_steps(steps, {origin: ""}, ending.message)
+        focus = replace(focus, origin=steps[origin].time)
     elif focus.calls:
         chosen = select_operation_steps(steps, focus.calls, focus.observations[-2:])
 
     all_samples = sorted([*system.samples, *samples], key=lambda sample: sample.time)
-    if violation:  # A later difference is only its consequence.
-        all_samples = [
-            sample for sample in all_samples if sample.time <= steps[violation.step].time
-        ]
-    chosen, divergence = _trace_divergence(steps, all_samples, chosen, formatter)
+    if has_ended:  # A later difference is only its consequence.
+        all_samples = [sample for sample in all_samples if sample.time <= steps[origin].time]
+    chosen, divergence = _trace_divergence(steps, all_samples, chosen, claims, formatter)
     if divergence:
         focus = replace(focus, origin=divergence.time)
-    return replace(build_recording(raw, focus, formatter, chosen), divergence=divergence)
+    recording = build_recording(raw, focus, formatter, chosen)
+    return replace(recording, divergence=divergence, diagram=diagram)
 
 
 def _choose_scope(
@@ -151,7 +154,9 @@ def _choose_scope(
     if focus.watched_op is not None and not first_run.violation:
         _, window_end = windows[-1]
         end = min(end, window_end + SECOND)  # Wait only for the messages in flight.
-    return ReplayScope(intersect_windows(windows, [(start, end)]), compared, focus.keys, end)
+    citable_from = end - CITABLE_EVENTS * event_time if first_run.violation else end + 1
+    windows = intersect_windows(windows, [(start, end)])
+    return ReplayScope(windows, compared, focus.keys, end, citable_from)
 
 
 def _drive_replay(run: SimRun, first_run: DriverResult) -> ErrorInfo | None:
@@ -170,9 +175,13 @@ def _trace_divergence(
     steps: Sequence[RecordedStep],
     samples: Sequence[StateSample],
     symptom: dict[int, str],
+    drawn: Iterable[int],
     formatter: ValueFormatter,
 ) -> tuple[dict[int, str], ReplicaDivergence | None]:
-    """Select the steps around the replicas' first difference, or else return `symptom`."""
+    """Select the steps around the replicas' first difference, or else return `symptom`.
+
+    The steps of `symptom` that are `drawn` in a diagram are always selected.
+    """
     conflict = find_first_conflict(samples)
     if conflict is None:
         return symptom, None
@@ -182,6 +191,7 @@ def _trace_divergence(
 
     (other,) = (sample for sample in conflict if sample.node != first.node)
     chosen = select_divergence_steps(steps, first.step, other.step, symptom)
+    chosen |= {index: symptom[index] for index in drawn if index not in chosen}
     if differences := describe_conflict(*conflict, formatter):
         chosen[first.step] += f". After entry {other.position}, {differences}"
     number = sorted(chosen).index(first.step) + 1

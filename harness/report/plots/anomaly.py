@@ -28,6 +28,7 @@ from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING, draw_c
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import Area, ShapeStyle
 from weaklink.harness.report.plots.sketch import Sketch
+from weaklink.harness.report.plots.space_time import draw_space_time
 from weaklink.harness.report.plots.transaction_graph import draw_transaction_proof
 from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.results.headlines import capitalize_sentence
@@ -49,6 +50,10 @@ def plot_anomaly(
     """Plot an anomaly as an SVG file at `path`, and also as a PNG file if `png` is true."""
     sketch = Sketch(WIDTH)
     top = _add_header(sketch, title, view)
+    if view.diagram:
+        sketch.height = draw_space_time(sketch, view.diagram, faults, top) + MARGIN
+        sketch.save(path, png=png)
+        return
     if view.is_about_transactions:
         top = draw_transaction_proof(sketch, view, (MARGIN, top), WIDTH - MARGIN) + MARGIN
 

@@ -14,6 +14,7 @@ node has received, sent and synced. A wrong step is reported even if it does no 
     reads          replies to reads and to version queries
     transactions   two-phase commit
     manager        leases, evictions and joins
+    cite           the earlier steps that a violation shows in its picture
 
 The modules `chains` and `versions` have the invariants of states, which are checked periodically.
 """

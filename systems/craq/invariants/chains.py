@@ -11,8 +11,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import NodeStateMachine, WalRecord
 from weaklink.harness.interfaces.system import StepChecker, StepMonitor
@@ -24,6 +24,8 @@ from weaklink.systems.craq.cluster_config import (
     initial_slot_owner,
     key_to_slot,
 )
+from weaklink.systems.craq.invariants import cite
+from weaklink.systems.craq.invariants.cite import describe_entry
 from weaklink.systems.craq.invariants.manager import ManagerMonitor
 from weaklink.systems.craq.invariants.replica import ReplicaMonitor
 from weaklink.systems.craq.invariants.versions import KeyVersionInvariant
@@ -113,6 +115,10 @@ class ChainInvariants(StepChecker):
                     raise InvariantViolationError(
                         f"{summary}; they are {known} and {node.layout}",
                         code="craq-layout-conflict",
+                        steps=[
+                            cite.announcement(None, known),
+                            cite.announcement(None, node.layout),
+                        ],
                     )
 
     def _check_new_layout(self, layout: ClusterLayout) -> None:
@@ -129,7 +135,9 @@ class ChainInvariants(StepChecker):
         members = [node for config in layout.chains for node in config.nodes]
         if len(set(members)) < len(members):
             raise InvariantViolationError(
-                f"a node is in two chains: {layout}", code="craq-chains-overlap"
+                f"a node is in two chains: {layout}",
+                code="craq-chains-overlap",
+                steps=self._cite_change(layout),
             )
         for chain_id, config in enumerate(layout.chains):
             staying = set(config.nodes) - set(layout.removed)
@@ -137,6 +145,7 @@ class ChainInvariants(StepChecker):
                 raise InvariantViolationError(
                     f"chain {chain_id} is empty or longer than its target length: {layout}",
                     code="craq-chain-length",
+                    steps=self._cite_change(layout),
                 )
             known = self.epochs.setdefault(config.epoch, (chain_id, config.nodes))
             if known != (chain_id, config.nodes):
@@ -144,7 +153,17 @@ class ChainInvariants(StepChecker):
                     f"epoch {config.epoch} has two different member lists: {known[1]} and "
                     f"{config.nodes}",
                     code="craq-epoch-conflict",
+                    steps=[
+                        cite.announcement(None, earlier)
+                        for earlier in self.layouts.values()
+                        if config.epoch in (chain.epoch for chain in earlier.chains)
+                    ],
                 )
+
+    def _cite_change(self, layout: ClusterLayout) -> list[CitedStep]:
+        """Cite the announcements of a layout and of the one before it."""
+        previous = self.layouts.get(layout.version - 1, layout)
+        return [cite.announcement(None, previous), cite.announcement(None, layout)]
 
     def _check_finished_migration(
         self, previous: ClusterLayout, nodes: Iterable[ChainReplica]
@@ -163,6 +182,11 @@ class ChainInvariants(StepChecker):
                     f"migration {migration.id} ended before {node.node_id} had all its data",
                     code="craq-migration-ended-early",
                     node=node.node_id,
+                    steps=[
+                        cite.announcement(None, previous),
+                        cite.migration(None, migration.id, SlotHandover),
+                        cite.migration(node.node_id, migration.id, SlotTakeover),
+                    ],
                 )
 
     def _is_full_member(self, node: ChainReplica) -> bool:
@@ -199,6 +223,11 @@ class ChainInvariants(StepChecker):
                         f"over: {migration}",
                         code="craq-takeover-without-handover",
                         node=node.node_id,
+                        steps=[
+                            cite.migration(None, migration_id, SlotTakeover),
+                            cite.migration(None, migration_id, SlotHandover),
+                            cite.adoption(node.node_id, node.layout),
+                        ],
                     )
 
     def _is_current(self, node: ChainReplica) -> bool:
@@ -225,11 +254,8 @@ class ChainInvariants(StepChecker):
                 committed.append(store.log[i])
                 self._check_txn_atomicity(store.log[i])
             elif store.log[i] != committed[i]:
-                actual, expected = describe_entry_pair(store.log[i], committed[i])
-                raise _log_divergence(
-                    i,
-                    f"{node.node_id} has committed {actual} where {expected} was committed earlier",
-                )
+                template = "has committed {} where {} was committed earlier"
+                raise _log_divergence(node.node_id, template, store.log[i], committed[i])
         if start < store.committed_seq:
             self._versions.check_clean(node)
         self._commit_progress[node.node_id] = (node, node.log_chain_id, store.committed_seq)
@@ -246,6 +272,18 @@ class ChainInvariants(StepChecker):
                 f"transaction {entry.id} of {entry.client} ended with {first} in one chain, but "
                 f"with {second} in another",
                 code="craq-transaction-atomicity",
+                steps=[
+                    cite.creation(entry),
+                    cite.entry_where(
+                        None,
+                        lambda other: (
+                            (other.client, other.id) == (entry.client, entry.id)
+                            and other.txn_phase
+                            and other.txn_phase.kind == known
+                        ),
+                        first=True,
+                    ),
+                ],
             )
 
     def _check_has_committed(self, node: ChainReplica) -> None:
@@ -259,12 +297,16 @@ class ChainInvariants(StepChecker):
                 f"committed entries {len(log) + 1} to {num_committed}",
                 code="craq-committed-entry-lost",
                 node=node.node_id,
+                steps=[
+                    cite.creation(committed[len(log)]),
+                    cite.commit(None, len(log) + 1),
+                    cite.truncation(node.node_id),
+                    cite.adoption(node.node_id, node.layout),
+                ],
             )
         if num_committed and log[num_committed - 1] != committed[-1]:
-            actual, expected = describe_entry_pair(log[num_committed - 1], committed[-1])
-            raise _log_divergence(
-                num_committed - 1, f"{node.node_id} holds {actual} where {expected} was committed"
-            )
+            template = "holds {} where {} was committed"
+            raise _log_divergence(node.node_id, template, log[num_committed - 1], committed[-1])
 
     def _check_update_propagation(self, nodes: Mapping[NodeId, ChainReplica]) -> None:
         """Check that each synced node's log is a prefix of its predecessor's in the same epoch."""
@@ -298,25 +340,36 @@ class ChainInvariants(StepChecker):
                 f"{predecessor.node_id} has only {len(predecessor_log)}",
                 code="craq-ahead-of-predecessor",
                 node=successor.node_id,
+                steps=[
+                    cite.entry(successor.node_id, len(predecessor_log) + 1),
+                    cite.entry(predecessor.node_id, len(predecessor_log) + 1),
+                    cite.entry(predecessor.node_id, len(predecessor_log)),
+                    cite.truncation(predecessor.node_id),
+                ],
             )
         start = start or _verified_prefix_length(predecessor_log, successor_log, len(successor_log))
         for i in range(start, len(successor_log)):
             if predecessor_log[i] != successor_log[i]:
-                actual, expected = describe_entry_pair(successor_log[i], predecessor_log[i])
+                template = "has {} where its predecessor has {}"
                 raise _log_divergence(
-                    i, f"{successor.node_id} has {actual} where its predecessor has {expected}"
+                    successor.node_id, template, successor_log[i], predecessor_log[i]
                 )
         self._prefix_progress[pair] = (predecessor, successor, len(successor_log))
 
 
-def _log_divergence(index: int, detail: str) -> InvariantViolationError:
-    """Return the error for two logs that differ at the 0-based `index`, as `detail` describes.
+def _log_divergence(
+    node: NodeId, template: str, own: ChainEntry, other: ChainEntry
+) -> InvariantViolationError:
+    """Return the error for a node's entry that differs from `other`, as `template` describes.
 
     All log comparisons raise this same error, so that a failure's identity does not depend on which
     comparison runs first.
     """
+    detail = template.format(*describe_entry_pair(own, other))
     return InvariantViolationError(
-        f"the logs of a chain differ at entry {index + 1}; {detail}", code="craq-log-divergence"
+        f"the logs of a chain differ at entry {other.seq}; {node} {detail}",
+        code="craq-log-divergence",
+        steps=[cite.creation(other), cite.creation(own), cite.entry(node, own.seq)],
     )
 
 
@@ -393,6 +446,12 @@ class SlotOwnershipChecker:
                     f"chain {chain_id} has committed {describe_entry(entry)}, but does not own "
                     "the key's slot",
                     code="craq-write-to-foreign-slot",
+                    steps=[
+                        cite.creation(entry),
+                        cite.entry_where(
+                            None, lambda other: isinstance(other.migration, SlotHandover)
+                        ),
+                    ],
                 )
         if isinstance(migration, SlotHandover):
             slots = set(range(migration.first_slot, migration.end_slot))
@@ -400,6 +459,10 @@ class SlotOwnershipChecker:
                 raise InvariantViolationError(
                     f"chain {chain_id} handed over slots that it does not own: {migration}",
                     code="craq-handover-of-foreign-slot",
+                    steps=[
+                        cite.creation(entry),
+                        cite.migration(None, migration.migration_id - 1, SlotHandover),
+                    ],
                 )
             owned -= slots
             self._handovers[migration.migration_id] = compute_migrated_state(
@@ -418,6 +481,7 @@ class SlotOwnershipChecker:
                 f"chain {chain_id} accepted migration chunk {migration.chunk_number} after chunk "
                 f"{len(chunks)}",
                 code="craq-takeover-out-of-order",
+                steps=[cite.creation(chunk) for chunk in (entry, *chunks[-1:])],
             )
         chunks.append(entry)
         if migration.is_last:
@@ -453,6 +517,10 @@ class SlotOwnershipChecker:
                 raise InvariantViolationError(
                     f"migration {migration_id}: {_describe_difference(label, expected, actual)}",
                     code="craq-migration-mismatch",
+                    steps=[
+                        cite.migration(None, migration_id, SlotHandover),
+                        *map(cite.creation, chunks[-2:]),
+                    ],
                 )
 
 
@@ -504,40 +572,6 @@ def compute_migrated_state(log: Sequence[ChainEntry], handover: SlotHandover) ->
 
 
 # --- formatting
-
-
-def describe_entry(entry: ChainEntry) -> str:
-    """Return a one-line description of a log entry.
-
-    >>> from weaklink.systems.craq.message import VersionedWrite
-    >>> describe_entry(ChainEntry(282, 5, "c5", 35, (VersionedWrite(3, 7, [1, 2]),)))
-    'entry 282 (epoch 5; request 35 of c5; writes 3=[1, 2] as version 7)'
-    >>> describe_entry(ChainEntry(282, 5, "", 0, (), error="left out"))
-    "entry 282 (epoch 5; error 'left out'; writes nothing)"
-    """
-    parts = [f"epoch {entry.epoch}"]
-    if entry.client:
-        parts.append(f"request {entry.id} of {entry.client}")
-    if entry.txn_phase:
-        parts.append(f"{entry.txn_phase.kind} of a transaction")
-    if isinstance(entry.migration, SlotHandover):
-        parts.append(
-            f"hands over slots {entry.migration.first_slot} to {entry.migration.end_slot - 1}"
-        )
-    elif isinstance(entry.migration, SlotTakeover):
-        migration = entry.migration
-        parts.append(
-            f"receives chunk {migration.chunk_number} of slots {migration.first_slot} to "
-            f"{migration.end_slot - 1}"
-        )
-    if entry.error:
-        parts.append(f"error {entry.error!r}")
-    writes = ", ".join(
-        f"{write.key}={format_value(write.value)} as version {write.version}"
-        for write in entry.writes
-    )
-    parts.append(f"writes {writes or 'nothing'}")
-    return f"entry {entry.seq} ({'; '.join(parts)})"
 
 
 def describe_entry_pair(first: ChainEntry, second: ChainEntry) -> tuple[str, str]:

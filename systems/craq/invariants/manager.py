@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
@@ -16,6 +17,7 @@ from weaklink.harness.interfaces.state_machine import (
     WalRecord,
 )
 from weaklink.systems.craq.cluster_config import ChainConfig, ClusterLayout
+from weaklink.systems.craq.invariants import cite
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import DiskProbe, DiskProbeReply, LeaseGrant, LeaseRequest
 from weaklink.systems.craq.zookeeper_coordination import LEADER_PATH, ElectedManager
@@ -78,7 +80,11 @@ class ManagerMonitor:
         self._record_message(source, message)
         for effect in effects:
             if type(effect) is Send:
-                self._check_message(effect.to, effect.message, message)
+                try:
+                    self._check_message(effect.to, effect.message, message)
+                except InvariantViolationError as error:
+                    error.effect = effect
+                    raise
             elif type(effect) is Persist:
                 self._synced_version = effect.record.version
             elif type(effect) is ReportState and effect.data.get("role") == "standby":
@@ -120,6 +126,10 @@ class ManagerMonitor:
             f"{self._node} granted {replica} a lease {problem}",
             code="craq-invalid-lease",
             node=self._node,
+            steps=[
+                cite.announcement(self._node, grant.layout),
+                CitedStep.receiving(self._node, StreamItem, "hears from ZooKeeper"),
+            ],
         )
 
     def _check_layout(self, layout: ClusterLayout) -> None:
@@ -130,6 +140,7 @@ class ManagerMonitor:
                 f"{self._node} announced layout {layout.version} before syncing it",
                 code="craq-state-not-synced",
                 node=self._node,
+                steps=[cite.announcement(self._node, previous)] if previous else [],
             )
         if previous is None:  # Its predecessor may just have granted leases.
             self._granted_at = dict.fromkeys(self._replicas, self._now)
@@ -142,10 +153,21 @@ class ManagerMonitor:
                         f"{self._node} changed the chain {old.describe_nodes()} to "
                         f"{new.describe_nodes()}, but {problem}",
                         code="craq-unsafe-reconfiguration",
+                        steps=[
+                            cite.announcement(self._node, previous),
+                            *(self._cite_report(node) for node in new.nodes),
+                        ],
                     )
                 self._check_leases_expired(old, new)
         self._probe_ids.clear()
         self._probed_disks.clear()
+
+    def _cite_report(self, replica: NodeId) -> CitedStep:
+        def describe(request: LeaseRequest) -> str:
+            progress = "has caught up" if request.is_caught_up else "has not caught up"
+            return f"hears that {replica} {progress} in epoch {request.epoch}"
+
+        return CitedStep.receiving(self._node, LeaseRequest, describe, source=replica)
 
     def _find_objection(self, old: ChainConfig, new: ChainConfig, layout: ClusterLayout) -> str:
         """Return why a change could lose a committed entry (Chain Replication, 3.1), or ""."""
@@ -176,4 +198,10 @@ class ManagerMonitor:
                     f"last lease that it may have, which can last {format_duration(longest_lease)}",
                     code="craq-eviction-during-lease",
                     node=self._node,
+                    steps=[
+                        cite.lease(replica),
+                        CitedStep.reaching(
+                            self._node, "evicting", replica, f"decides to evict {replica}"
+                        ),
+                    ],
                 )

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import ChainConfig, ClusterLayout
+from weaklink.systems.craq.invariants import cite
 from weaklink.systems.craq.invariants.disk import SyncedChainState
-from weaklink.systems.craq.message import LeaseGrant, LeaseRequest
+from weaklink.systems.craq.message import DiskRecord, LayoutVersionRecord, LeaseGrant, LeaseRequest
 
 _NO_LEASE: Nanos = -(1 << 62)
 
@@ -27,6 +29,7 @@ class MembershipRules:
         self.predecessor: NodeId = ""
         self.successor: NodeId = ""
         self.lease_expiry = _NO_LEASE
+        self._lease_start = _NO_LEASE
         self._disk = disk
         self._request_times: set[Nanos] = set()
         self._join_target: int | None = None  # The length of the log that a joining node copies.
@@ -49,6 +52,10 @@ class MembershipRules:
             return True  # It had joined before it restarted.
         return self._join_target is not None and len(log) >= self._join_target
 
+    def cite_layout(self) -> CitedStep:
+        """Cite the adoption of the current layout."""
+        return cite.adoption(self.node, self.layout)
+
     def adopt_layout(self, layout: ClusterLayout) -> None:
         """Check that a layout is no older than any before, and is meant for this disk."""
         disk = self._disk
@@ -65,6 +72,16 @@ class MembershipRules:
             f"{self.node} adopted layout {layout.version}, which {problem}",
             code="craq-invalid-layout-adopted",
             node=self.node,
+            steps=[
+                cite.announcement(None, layout),
+                CitedStep.persisting(
+                    self.node,
+                    LayoutVersionRecord,
+                    f"adopts layout {disk.layout_version}",
+                    lambda record: record.layout_version == disk.layout_version,
+                ),
+                CitedStep.persisting(self.node, DiskRecord, "begins to use a new disk"),
+            ],
         )
 
     def _enter_chain(self, chain: ChainConfig) -> None:
@@ -96,6 +113,7 @@ class MembershipRules:
         is_current = grant.layout.version == self.layout.version
         if grant.duration and is_current and grant.requested_at in self._request_times:
             self.lease_expiry = max(self.lease_expiry, grant.requested_at + grant.duration)
+            self._lease_start = max(self._lease_start, grant.requested_at)
 
     def check_joined(self, action: str) -> None:
         """Check that a new member acts only once it has its neighbor's log.
@@ -107,6 +125,11 @@ class MembershipRules:
                 f"{self.node} {action}, but is not a member that has copied its chain's log",
                 code="craq-acted-before-joining",
                 node=self.node,
+                steps=[
+                    self.cite_layout(),
+                    cite.neighbor_log(self.node),
+                    cite.entry(self.node, len(self._disk.log)),
+                ],
             )
 
     def check_serving(self, action: str, now: Nanos) -> None:
@@ -122,4 +145,13 @@ class MembershipRules:
             f"{self.node} {action}, but {problem}",
             code="craq-serving-without-lease",
             node=self.node,
+            steps=[
+                cite.lease(self.node),
+                CitedStep.sending(
+                    self.node,
+                    LeaseRequest,
+                    "asks for the lease that it has",
+                    lambda request: request.sent_at == self._lease_start,
+                ),
+            ],
         )

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.interfaces.state_machine import Message
+from weaklink.systems.craq.invariants import cite
 from weaklink.systems.craq.invariants.disk import RequestId, SyncedChainState
 from weaklink.systems.craq.invariants.membership import MembershipRules
 from weaklink.systems.craq.message import KEY_MIGRATED, Reply, Request, VersionQuery, VersionReply
@@ -53,21 +55,34 @@ class ChainReadRules:
             raise self._make_error(
                 f"answered a read of key {key} with {format_value(reply.value)} as version "
                 f"{reply.version}, but the committed one is {format_value(value)} as version "
-                f"{version}"
+                f"{version}",
+                cite.version(self._node, key, version),
+                cite.version(self._node, key, reply.version),
+                cite.commit(self._node, committed_seq),
             )
         if self._bound is None:
             return
         if reply.version < self._served_versions.get(key, 0) and not reply.asked_tail:
             raise self._make_error(
                 f"answered a read of key {key} with version {reply.version}, after an earlier one "
-                f"with version {self._served_versions[key]}"
+                f"with version {self._served_versions[key]}",
+                cite.version(self._node, key, reply.version),
+                cite.version(self._node, key, self._served_versions[key]),
+                CitedStep.sending(
+                    self._node,
+                    Reply,
+                    f"answers with version {self._served_versions[key]}",
+                    lambda earlier: earlier.version == self._served_versions[key],
+                ),
             )
         self._served_versions[key] = reply.version
 
     def check_version_reply(self, reply: VersionReply, committed_seq: int, now: Nanos) -> None:
         """Check that only the tail answers a version query, and with its committed version."""
         if not self._membership.is_tail:
-            raise self._make_error("answered a version query, but is not the tail")
+            raise self._make_error(
+                "answered a version query, but is not the tail", self._membership.cite_layout()
+            )
         if reply.version == KEY_MIGRATED:
             return
         key = self.keys[reply.client, reply.id]
@@ -76,7 +91,9 @@ class ChainReadRules:
         if reply.version != version:
             raise self._make_error(
                 f"answered a version query for key {key} with version {reply.version}, but has "
-                f"committed version {version}"
+                f"committed version {version}",
+                cite.version(self._node, key, version),
+                cite.version(self._node, key, reply.version),
             )
 
     def _is_answer_of_tail(self, message: Message, read: RequestId) -> bool:
@@ -113,6 +130,15 @@ class ChainReadRules:
             f"{self._node} {action} from its own state, but key {key} {problem}",
             code="craq-dirty-read",
             node=self._node,
+            steps=[
+                cite.entry_where(
+                    self._node,
+                    lambda entry: (
+                        entry.migration or any(write.key == key for write in entry.writes)
+                    ),
+                ),
+                cite.commit(self._node, committed_seq),
+            ],
         )
 
     def _may_be_stale(self, key: Any, committed_seq: int, now: Nanos) -> bool:
@@ -136,7 +162,10 @@ class ChainReadRules:
             return False
         return bound.time is None or now - current_until <= bound.time
 
-    def _make_error(self, problem: str) -> InvariantViolationError:
+    def _make_error(self, problem: str, *steps: CitedStep) -> InvariantViolationError:
         return InvariantViolationError(
-            f"{self._node} {problem}", code="craq-wrong-version", node=self._node
+            f"{self._node} {problem}",
+            code="craq-wrong-version",
+            node=self._node,
+            steps=steps,
         )

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Effect, Message, Persist, Send, WalRecord
+from weaklink.systems.craq.invariants import cite
 from weaklink.systems.craq.invariants.disk import SyncedChainState
 from weaklink.systems.craq.invariants.membership import MembershipRules
 from weaklink.systems.craq.invariants.reads import ChainReadRules
@@ -97,12 +99,16 @@ class ReplicaMonitor:
         if handler := self._on_receive.get(type(message)):
             handler(source, message)
 
-        for effect in effects:
-            if type(effect) is Send:
-                if handler := self._on_send.get(type(effect.message)):
-                    handler(effect.to, effect.message)
-            elif type(effect) is Persist:
-                self._check_write(effect.record)
+        try:
+            for effect in effects:
+                if type(effect) is Send:
+                    if handler := self._on_send.get(type(effect.message)):
+                        handler(effect.to, effect.message)
+                elif type(effect) is Persist:
+                    self._check_write(effect.record)
+        except InvariantViolationError as error:
+            error.effect = effect
+            raise
 
         self._check_memory()
         if replica.store.committed_seq != self._committed_seq:
@@ -137,7 +143,10 @@ class ReplicaMonitor:
 
     def _make_unsynced_error(self, problem: str) -> InvariantViolationError:
         return InvariantViolationError(
-            f"{self._node} {problem}", code="craq-state-not-synced", node=self._node
+            f"{self._node} {problem}",
+            code="craq-state-not-synced",
+            node=self._node,
+            steps=[cite.entry(self._node, len(self._disk.log)), cite.truncation(self._node)],
         )
 
     def _check_write(self, record: WalRecord) -> None:
@@ -161,6 +170,11 @@ class ReplicaMonitor:
                 f"{self._node} discarded the entries after {last_seq}, which may be committed",
                 code="craq-committed-entry-lost",
                 node=self._node,
+                steps=[
+                    cite.entry(self._node, last_seq + 1),
+                    cite.commit(None, last_seq + 1),
+                    self._membership.cite_layout(),
+                ],
             )
 
     def _check_entries(self, entries: tuple[ChainEntry, ...]) -> None:
@@ -206,6 +220,7 @@ class ReplicaMonitor:
                 f"although entry {earlier.seq} already has it",
                 code="craq-request-applied-twice",
                 node=self._node,
+                steps=[cite.creation(earlier), cite.entry(self._node, earlier.seq)],
             )
         if disk.open_txns:
             self._transactions.check_locks(entry)
@@ -213,14 +228,22 @@ class ReplicaMonitor:
             latest = disk.find_version(write.key, entry.seq).version
             if write.version != latest + 1:
                 raise self._make_entry_error(
-                    entry, f"with version {write.version} of key {write.key} after version {latest}"
+                    entry,
+                    f"with version {write.version} of key {write.key} after version {latest}",
+                    cite.version(self._node, write.key, latest),
                 )
 
-    def _make_entry_error(self, entry: ChainEntry, problem: str) -> InvariantViolationError:
+    def _make_entry_error(
+        self, entry: ChainEntry, problem: str, earlier: CitedStep | None = None
+    ) -> InvariantViolationError:
         return InvariantViolationError(
             f"{self._node} appended entry {entry.seq} {problem}",
             code="craq-invalid-entry",
             node=self._node,
+            steps=[
+                earlier or cite.entry(self._node, len(self._disk.log)),
+                self._membership.cite_layout(),
+            ],
         )
 
     # --- commits
@@ -242,6 +265,11 @@ class ReplicaMonitor:
                     "has not acknowledged that commit",
                     code="craq-commit-without-ack",
                     node=self._node,
+                    steps=[
+                        cite.entry(self._node, seq),
+                        cite.ack(self._node),
+                        membership.cite_layout(),
+                    ],
                 )
             membership.check_serving(f"committed entry {seq} as the tail", self._now)
         self._committed_seq = seq
@@ -262,6 +290,11 @@ class ReplicaMonitor:
             f"{self._node} {action} {problem}",
             code="craq-uncommitted-entry-exposed",
             node=self._node,
+            steps=[
+                cite.entry(self._node, seq or len(self._disk.log)),
+                cite.commit(self._node, self._find_committed_seq()),
+                self._membership.cite_layout(),
+            ],
         )
 
     # --- received messages

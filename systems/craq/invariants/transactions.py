@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Message
+from weaklink.systems.craq.invariants import cite
 from weaklink.systems.craq.invariants.disk import RequestId, SyncedChainState
 from weaklink.systems.craq.message import (
     BEGIN,
@@ -44,6 +46,7 @@ class TransactionRules:
                         f"{holder.id} of {holder.client} had locked it",
                         code="craq-lock-ignored",
                         node=self._node,
+                        steps=[cite.entry(self._node, holder.seq)],
                     )
 
     def check_outcome(self, entry: ChainEntry, phase: TxnPhase, cause: Message) -> None:
@@ -71,6 +74,15 @@ class TransactionRules:
             f"but {problem}",
             code="craq-invalid-decision",
             node=self._node,
+            steps=[
+                cite.request(self._node, *txn),
+                CitedStep.receiving(
+                    self._node,
+                    TxnVote,
+                    lambda vote: f"gets chain {vote.participant}'s vote: {vote.error or 'yes'}",
+                    lambda vote: (vote.client, vote.id) == txn,
+                ),
+            ],
         )
 
     def find_announced_entry(

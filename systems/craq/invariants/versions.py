@@ -9,6 +9,7 @@ from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.chain_replica import ChainReplica
+from weaklink.systems.craq.invariants import cite
 
 
 class KeyVersionInvariant:
@@ -35,6 +36,11 @@ class KeyVersionInvariant:
                     f"as version {write.version}, but that is not the key's clean version",
                     code="craq-clean-version-mismatch",
                     node=node.node_id,
+                    steps=[
+                        cite.entry(node.node_id, entry.seq),
+                        cite.commit(node.node_id, entry.seq),
+                        cite.version(node.node_id, write.key, clean.version if clean else 0),
+                    ],
                 )
 
     def check_dirty(self, node: ChainReplica) -> None:
@@ -63,4 +69,5 @@ class KeyVersionInvariant:
                 f"{node.node_id} has version {version} of key {key}, which is not in its log",
                 code="craq-dirty-version-not-in-log",
                 node=node.node_id,
+                steps=[cite.version(node.node_id, key, version), cite.truncation(node.node_id)],
             )

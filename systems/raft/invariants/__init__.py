@@ -16,6 +16,7 @@ justifies it. A wrong step is therefore reported even if it does no damage in th
     reads        read indexes and leases
     cluster      the safety properties that concern several nodes
     kv_store     the replies of the key-value store
+    cite         the earlier steps that a violation shows in its picture
 
 These modules use none of the protocol's logic, so that a bug in it cannot hide itself.
 """

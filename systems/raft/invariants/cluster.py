@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.message import RaftConfiguration, RaftEntry, SnapshotRecord
 
@@ -45,6 +46,11 @@ class RaftClusterRecord:
                 f"{node} and {self._leaders[term]} both lead term {term}",
                 code="raft-election-safety",
                 node=node,
+                steps=[
+                    cite.leadership(self._leaders[term], term),
+                    cite.vote(None, self._leaders[term], term),
+                    cite.vote(None, node, term),
+                ],
             )
         self.leader_term = max(self.leader_term, term)
         index = bisect_left(self._commit_terms, term)
@@ -53,6 +59,7 @@ class RaftClusterRecord:
                 f"{node} is the leader of term {term}, but lacks committed entry {index}",
                 code="raft-leader-completeness",
                 node=node,
+                steps=[cite.commit(None, index), disk.cite_log_end(), cite.vote(None, node, term)],
             )
 
     def add_commit(self, node: NodeId, term: int, commit: CommittedEntry) -> None:
@@ -70,6 +77,11 @@ class RaftClusterRecord:
                 f"{node} committed a conflicting entry at index {index}",
                 code="raft-commit-conflict",
                 node=node,
+                steps=[
+                    cite.entry(None, index, entry.term),
+                    cite.commit(None, index),
+                    cite.entry(node, index, commit.entry.term),
+                ],
             )
         self.check_state(node, index, commit.digest)
 
@@ -80,6 +92,11 @@ class RaftClusterRecord:
                 f"{node}'s state differs from that of other replicas after entry {index}",
                 code="raft-state-divergence",
                 node=node,
+                steps=[
+                    cite.commit(None, index),
+                    cite.entry(node, index),
+                    cite.snapshot(node, index),
+                ],
             )
 
     def check_snapshot(self, node: NodeId, snapshot: SnapshotRecord[Any]) -> None:
@@ -93,6 +110,7 @@ class RaftClusterRecord:
                 "which is not committed",
                 code="raft-invalid-snapshot",
                 node=node,
+                steps=[cite.entry(node, index), cite.commit(None, index)],
             )
         configs = [config for config in self._configs if config.index <= index]
         is_correct = snapshot.config == configs[-1] if configs else snapshot.config.index == 0
@@ -102,4 +120,7 @@ class RaftClusterRecord:
                 f"{snapshot.config.index}, which was not the latest one at that point",
                 code="raft-membership-missed",
                 node=node,
+                steps=[
+                    cite.entry(None, config.index) for config in (snapshot.config, *configs[-1:])
+                ],
             )

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Any
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import WalRecord
 from weaklink.systems.raft.identity import FOUNDER, JOINER, UNENROLLED, UNKNOWN_DISK_ID
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.message import (
     HardState,
     IdentityRecord,
@@ -67,6 +69,16 @@ class SyncedRaftState:
             start = 0
         return tuple(self.entries[start : start + len(entries)]) == entries
 
+    def cite_term(self) -> CitedStep:
+        """Cite the write of the current term and vote."""
+        return cite.hard_state(self.node, self.term, self.voted_for)
+
+    def cite_log_end(self) -> CitedStep:
+        """Cite the write of the last entry, or of the snapshot if no entry follows it."""
+        if not self.entries:
+            return cite.snapshot(self.node, self.snapshot_index)
+        return cite.entry(self.node, self.last_index, self.last_term)
+
     # --- recording
 
     def store(self, record: WalRecord) -> None:
@@ -115,6 +127,7 @@ class SyncedRaftState:
                 f"{node} went back from term {self.term} to {term}",
                 code="raft-term-regressed",
                 node=node,
+                steps=[self.cite_term()],
             )
         if term > self.term or self.voted_for in (None, voted_for):
             return
@@ -123,11 +136,13 @@ class SyncedRaftState:
                 f"{node} forgot that it voted for {self.voted_for} in term {term}",
                 code="raft-vote-forgotten",
                 node=node,
+                steps=[self.cite_term()],
             )
         raise InvariantViolationError(
             f"{node} voted for {self.voted_for} and for {voted_for} in term {term}",
             code="raft-double-vote",
             node=node,
+            steps=[self.cite_term(), cite.vote(node, self.voted_for or "", term)],
         )
 
     def check_suffix(self, suffix: LogSuffix[Any], commit_index: int) -> None:
@@ -140,6 +155,7 @@ class SyncedRaftState:
                 f"of the entries {self.snapshot_index + 1} to {self.last_index}",
                 code="raft-state-not-synced",
                 node=node,
+                steps=[self.cite_log_end()],
             )
         for entry in suffix.entries:
             if entry.term < prev_term:
@@ -147,6 +163,7 @@ class SyncedRaftState:
                     f"the term in {node}'s log decreases from {prev_term} to {entry.term}",
                     code="raft-log-term-order",
                     node=node,
+                    steps=[self.cite_log_end()],
                 )
             prev_term = entry.term
         if prev_term > self.term:
@@ -154,6 +171,7 @@ class SyncedRaftState:
                 f"{node} has synced term {self.term}, but wrote an entry of term {prev_term}",
                 code="raft-term-behind-log",
                 node=node,
+                steps=[self.cite_term()],
             )
         if suffix.first_index <= self.last_index:
             self._check_deletion(suffix, commit_index)
@@ -170,6 +188,10 @@ class SyncedRaftState:
                 f"{self.node} deleted entry {index}, which it had committed",
                 code="raft-committed-entry-lost",
                 node=self.node,
+                steps=[
+                    cite.entry(self.node, index, self.term_at(index)),
+                    cite.commit(self.node, index),
+                ],
             )
         has_conflict = index < suffix.first_index + len(suffix.entries)
         if index <= self.last_index and not has_conflict:
@@ -177,6 +199,7 @@ class SyncedRaftState:
                 f"{self.node} deleted entries {index} to {self.last_index} without a conflict",
                 code="raft-deletion-without-conflict",
                 node=self.node,
+                steps=[self.cite_log_end()],
             )
 
     def check_snapshot(self, snapshot: SnapshotRecord[Any], *, is_synced: bool) -> None:
@@ -204,4 +227,9 @@ class SyncedRaftState:
             f"{self.node}'s snapshot up to entry {index} {problem}",
             code="raft-invalid-snapshot",
             node=self.node,
+            steps=[
+                self.cite_log_end(),
+                cite.entry(self.node, index),
+                cite.snapshot(self.node, self.snapshot_index),
+            ],
         )

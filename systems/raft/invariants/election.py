@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Message
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.disk import SyncedRaftState, is_majority
 from weaklink.systems.raft.message import RequestVote, RequestVoteReply, TimeoutNow
 from weaklink.systems.raft.node import RaftNode
@@ -60,6 +62,7 @@ class VoterRules:
                 "had no reason to",
                 code="raft-vote-denied",
                 node=disk.node,
+                steps=[disk.cite_term(), disk.cite_log_end(), cite.heartbeat(disk.node)],
             )
         if (reply.term, reply.pre_vote) != (request.term, request.pre_vote):
             objection = "its reply names another election"
@@ -68,6 +71,7 @@ class VoterRules:
                 f"{disk.node} gave {candidate} its {kind} in term {request.term}, but {objection}",
                 code="raft-invalid-vote",
                 node=disk.node,
+                steps=self._cite_objection(candidate, request),
             )
         if not request.pre_vote:
             self.check_vote(candidate, request, now)
@@ -88,6 +92,15 @@ class VoterRules:
             return "the request is for another disk"
         return ""
 
+    def _cite_objection(self, candidate: NodeId, request: RequestVote) -> list[CitedStep]:
+        disk = self._disk
+        if (request.last_log_term, request.last_log_index) < (disk.last_term, disk.last_index):
+            candidate_end = cite.entry(candidate, request.last_log_index, request.last_log_term)
+            return [disk.cite_log_end(), candidate_end]
+        if request.disk_id != disk.claimed_disk_id:
+            return [cite.identity(disk.node)]
+        return [disk.cite_term()]
+
     def check_vote(self, candidate: NodeId, request: RequestVote, now: Nanos) -> None:
         """Check that a vote is synced (figure 2), and respects a lease (dissertation, 6.4.1)."""
         disk = self._disk
@@ -98,6 +111,7 @@ class VoterRules:
                 "that vote",
                 code="raft-state-not-synced",
                 node=disk.node,
+                steps=[disk.cite_term()],
             )
         if not self._timeouts.lease or request.is_transfer:
             return
@@ -108,6 +122,7 @@ class VoterRules:
                 "heartbeat or its own start, while a leader may still hold a lease",
                 code="raft-vote-during-lease",
                 node=disk.node,
+                steps=[cite.heartbeat(disk.node)],
             )
 
 
@@ -134,6 +149,7 @@ class CandidateRules:
                 f"{raft.term}",
                 code="raft-votes-miscounted",
                 node=raft.node_id,
+                steps=[self._disk.cite_term(), cite.vote(min(invalid), raft.node_id)],
             )
 
     def check_victory(self) -> None:
@@ -149,6 +165,11 @@ class CandidateRules:
                 f"{sorted(voters)}, which are no majority of {sorted(config.voters)}",
                 code="raft-votes-miscounted",
                 node=raft.node_id,
+                steps=[
+                    self._disk.cite_term(),
+                    cite.entry(raft.node_id, config.index),
+                    *(cite.vote(voter, raft.node_id) for voter in config.voters),
+                ],
             )
 
     def check_request(self, request: RequestVote, cause: Message) -> None:
@@ -164,7 +185,10 @@ class CandidateRules:
         else:
             return
         raise InvariantViolationError(
-            f"{disk.node} requested votes {problem}", code="raft-invalid-campaign", node=disk.node
+            f"{disk.node} requested votes {problem}",
+            code="raft-invalid-campaign",
+            node=disk.node,
+            steps=[disk.cite_log_end()],
         )
 
     def check_new_term(self, old_term: int, cause: Message) -> None:
@@ -184,6 +208,10 @@ class CandidateRules:
                 f"majority, or a request from the leader of term {old_term}",
                 code="raft-invalid-campaign",
                 node=disk.node,
+                steps=[
+                    cite.heartbeat(disk.node),
+                    *(cite.vote(voter, disk.node) for voter in disk.config.voters),
+                ],
             )
         is_proposed_term = getattr(cause, "pre_vote", False) and getattr(cause, "granted", True)
         if is_proposed_term or getattr(cause, "term", None) != disk.term:
@@ -191,4 +219,5 @@ class CandidateRules:
                 f"{disk.node} entered term {disk.term} without a message from a node in that term",
                 code="raft-invalid-term-change",
                 node=disk.node,
+                steps=[cite.heartbeat(disk.node)],
             )

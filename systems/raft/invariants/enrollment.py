@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.identity import FOUNDER, JOINER
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.message import EnrollReply, IdentityRecord, PeerIdentityRecord
 
@@ -47,5 +49,14 @@ class EnrollmentRules:
     def _make_error(self, problem: str) -> InvariantViolationError:
         node = self._disk.node
         return InvariantViolationError(
-            f"{node} {problem}", code="raft-invalid-enrollment", node=node
+            f"{node} {problem}",
+            code="raft-invalid-enrollment",
+            node=node,
+            steps=[
+                cite.identity(node),
+                self._disk.cite_term(),
+                CitedStep.persisting(
+                    node, PeerIdentityRecord, lambda record: f"syncs a disk ID of {record.node}"
+                ),
+            ],
         )

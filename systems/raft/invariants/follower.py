@@ -6,6 +6,7 @@ from typing import Any
 
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.interfaces.state_machine import Message
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.message import (
     AppendAccepted,
@@ -72,6 +73,7 @@ class FollowerRules:
                     "matches the leader's up to there",
                     code="raft-entries-rejected",
                     node=disk.node,
+                    steps=[cite.entry(disk.node, prev_index, request.prev_log_term)],
                 )
             return
         index = reply.match_index
@@ -100,7 +102,10 @@ class FollowerRules:
     def _make_error(self, problem: str) -> InvariantViolationError:
         node = self._disk.node
         return InvariantViolationError(
-            f"{node} {problem}", code="raft-invalid-acknowledgment", node=node
+            f"{node} {problem}",
+            code="raft-invalid-acknowledgment",
+            node=node,
+            steps=[self._disk.cite_log_end(), self._disk.cite_term()],
         )
 
     def check_commit(self, index: int) -> None:
@@ -115,4 +120,8 @@ class FollowerRules:
                 f"up to entry {match_index}",
                 code="raft-follower-commit-ahead",
                 node=disk.node,
+                steps=[
+                    cite.announced_commit(disk.node, disk.term, leader_commit),
+                    cite.entry(disk.node, index),
+                ],
             )

@@ -9,6 +9,7 @@ from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import NodeStateMachine, WalRecord
 from weaklink.harness.interfaces.system import StepChecker, StepMonitor
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.monitor import RaftMonitor
 from weaklink.systems.raft.kv_message import KvRead, KvReply
@@ -49,6 +50,11 @@ class KvClusterRecord(RaftClusterRecord):
                     f"and again in entry {index}",
                     code="raft-request-applied-twice",
                     node=node,
+                    steps=[
+                        cite.entry(node, first_index),
+                        cite.commit(node, first_index),
+                        cite.entry(node, index),
+                    ],
                 )
         super().add_commit(node, term, commit)
 
@@ -74,6 +80,11 @@ class _KvMonitor(RaftMonitor):
                     f"{client}, which entry {first_index} applied",
                     code="raft-invalid-snapshot",
                     node=self.node,
+                    steps=[
+                        cite.entry(None, first_index),
+                        cite.commit(None, first_index),
+                        cite.snapshot(self.node, index),
+                    ],
                 )
 
     def _receive_read(self, source: NodeId, read: KvRead[Any]) -> None:
@@ -98,4 +109,5 @@ class _KvMonitor(RaftMonitor):
                 f"{index}, which is not the first entry of that request",
                 code="raft-wrong-reply",
                 node=self.node,
+                steps=[cite.entry(self.node, index), cite.entry(self.node, first_index or 0)],
             )

@@ -8,6 +8,7 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.invariants.follower import FollowerReply
 from weaklink.systems.raft.message import (
@@ -123,6 +124,7 @@ class LeaderRules:
             f"acknowledged it in term {self.term} with its current disk",
             code="raft-replies-miscounted",
             node=self._disk.node,
+            steps=[cite.reply(self._disk.node, follower), self._disk.cite_term()],
         )
 
     def check_commit(self, index: int, previous_config: RaftConfiguration) -> None:
@@ -137,6 +139,10 @@ class LeaderRules:
                 f"{disk.term_at(index)} by counting its replicas",
                 code="raft-commit-of-earlier-term",
                 node=disk.node,
+                steps=[
+                    cite.entry(None, index, disk.term_at(index)),
+                    cite.leadership(disk.node, self.term),
+                ],
             )
         if self._find_majority_value(disk.config, self._match_indexes) >= index:
             return
@@ -150,6 +156,11 @@ class LeaderRules:
             f"{sorted(disk.config.voters)}: the followers that acknowledged it are {holders}",
             code="raft-commit-without-majority",
             node=disk.node,
+            steps=[
+                cite.entry(disk.node, index),
+                cite.entry(disk.node, disk.config.index),
+                *(cite.reply(disk.node, peer) for peer in disk.config.peers(disk.node)),
+            ],
         )
 
     def check_new_entries(self, suffix: LogSuffix[Any]) -> None:
@@ -162,6 +173,7 @@ class LeaderRules:
                     f"{entry.term} to a log that ends with entry {disk.last_index}",
                     code="raft-leader-append-only",
                     node=disk.node,
+                    steps=[disk.cite_log_end(), cite.leadership(disk.node, self.term)],
                 )
             if entry.config is not None:
                 self._check_config_change(index, entry.config)
@@ -180,6 +192,7 @@ class LeaderRules:
                 f"the configuration in {node}'s entry {index} changes more than one voter",
                 code="raft-membership-jump",
                 node=node,
+                steps=[cite.entry(node, old.index), cite.entry(node, index)],
             )
         if self._raft.commit_index < max(old.index, self.first_index):
             raise InvariantViolationError(
@@ -187,6 +200,11 @@ class LeaderRules:
                 "the previous one and an entry of its term",
                 code="raft-membership-overlap",
                 node=node,
+                steps=[
+                    cite.entry(node, old.index),
+                    cite.entry(node, self.first_index),
+                    cite.entry(node, index),
+                ],
             )
 
     def check_sent_entries(self, request: AppendEntries[Any]) -> None:
@@ -201,6 +219,7 @@ class LeaderRules:
                 f"{request.prev_log_term}, but they are not those of its synced log",
                 code="raft-log-matching",
                 node=disk.node,
+                steps=[cite.entry(disk.node, prev_index), disk.cite_log_end()],
             )
 
     def check_transfer(self, follower: NodeId) -> None:
@@ -216,4 +235,5 @@ class LeaderRules:
                 f"entry {disk.last_index}",
                 code="raft-early-transfer",
                 node=disk.node,
+                steps=[disk.cite_log_end(), cite.reply(disk.node, follower)],
             )

@@ -17,6 +17,7 @@ from weaklink.harness.interfaces.state_machine import (
     Send,
     WalRecord,
 )
+from weaklink.systems.raft.invariants import cite
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.invariants.election import CandidateRules, VoterRules
@@ -79,7 +80,7 @@ class RaftMonitor:
         self.message: Message = None
         self.commit_index = 0
         self.leader: LeaderRules | None = None
-        self.reads = ReadRules(self.node)
+        self.reads = ReadRules(self.disk)
         self._voter = VoterRules(self.disk, replica.raft)
         self._candidate = CandidateRules(self.disk, replica.raft)
         self._follower = FollowerRules(self.disk)
@@ -169,14 +170,18 @@ class RaftMonitor:
             self._end_leader_step(self.leader, old_config)
 
     def _check_effects(self, effects: Sequence[Effect]) -> None:
-        for effect in effects:
-            if type(effect) is Send:
-                if handler := self.on_send.get(type(effect.message)):
-                    handler(effect.to, effect.message)
-            elif type(effect) is Persist:
-                self._check_write(effect.record)
-            elif type(effect) is PersistSnapshot or type(effect) is CompactWal:
-                self._check_snapshot(effect.record, is_synced=type(effect) is PersistSnapshot)
+        try:
+            for effect in effects:
+                if type(effect) is Send:
+                    if handler := self.on_send.get(type(effect.message)):
+                        handler(effect.to, effect.message)
+                elif type(effect) is Persist:
+                    self._check_write(effect.record)
+                elif type(effect) is PersistSnapshot or type(effect) is CompactWal:
+                    self._check_snapshot(effect.record, is_synced=type(effect) is PersistSnapshot)
+        except InvariantViolationError as error:
+            error.effect = effect
+            raise
 
     def _publish_commits(self) -> None:
         for commit in self._unsynced_commits:
@@ -210,6 +215,7 @@ class RaftMonitor:
                 f"{self.cluster.leader_term}",
                 code="raft-lease-overlap",
                 node=self.node,
+                steps=[cite.reply(self.node), cite.leadership(None, self.cluster.leader_term)],
             )
 
     # --- the disk
@@ -227,6 +233,7 @@ class RaftMonitor:
                     f"leader of its term {disk.term}",
                     code="raft-not-leader",
                     node=self.node,
+                    steps=[disk.cite_term(), disk.cite_log_end()],
                 )
         elif type(record) is HardState:
             disk.check_hard_state(record.term, record.voted_for)
@@ -248,6 +255,10 @@ class RaftMonitor:
                 f"{self.node} recovered a log that differs from the one that it had synced",
                 code="raft-state-not-synced",
                 node=self.node,
+                steps=[
+                    self.disk.cite_log_end(),
+                    cite.snapshot(self.node, self.disk.snapshot_index),
+                ],
             )
 
     def _check_memory(self) -> None:
@@ -276,6 +287,7 @@ class RaftMonitor:
                 f"{self.node} has {in_memory}, but its disk has {synced}",
                 code="raft-state-not-synced",
                 node=self.node,
+                steps=[disk.cite_term(), disk.cite_log_end()],
             )
         config = raft.config_log.current
         if config is not disk.config and config != disk.config:
@@ -284,6 +296,10 @@ class RaftMonitor:
                 f"in its log is that of entry {disk.config.index}",  # Dissertation, 4.1.
                 code="raft-membership-not-in-log",
                 node=self.node,
+                steps=[
+                    cite.entry(self.node, config.index),
+                    cite.entry(self.node, disk.config.index),
+                ],
             )
 
     # --- commits
@@ -329,15 +345,17 @@ class RaftMonitor:
                 f"{node}'s commit index decreased from {self.commit_index} to {index}",
                 code="raft-commit-regressed",
                 node=node,
+                steps=[cite.commit(node, self.commit_index)],
             )
         if last_applied < index:
             raise InvariantViolationError(
                 f"{node} has not applied committed entry {last_applied + 1}",
                 code="raft-committed-entry-not-applied",
                 node=node,
+                steps=[cite.entry(node, last_applied + 1), cite.commit(node, last_applied + 1)],
             )
         if last_applied > index:
-            raise self.make_uncommitted_error(f"applied entry {last_applied}")
+            raise self.make_uncommitted_error("applied", last_applied)
 
     def check_committed(self, index: int, action: str) -> None:
         """Check that an entry is committed and synced before a message reveals it.
@@ -345,21 +363,22 @@ class RaftMonitor:
         `action` says what the node did, for an error message.
         """
         if index > self.replica.raft.commit_index or index > self.disk.last_index:
-            raise self.make_uncommitted_error(f"{action} entry {index}")
+            raise self.make_uncommitted_error(action, index)
 
-    def make_uncommitted_error(self, action: str) -> InvariantViolationError:
+    def make_uncommitted_error(self, action: str, index: int) -> InvariantViolationError:
         return InvariantViolationError(
-            f"{self.node} {action}, but has committed only up to entry "
+            f"{self.node} {action} entry {index}, but has committed only up to entry "
             f"{min(self.replica.raft.commit_index, self.disk.last_index)}",
             code="raft-uncommitted-entry-exposed",
             node=self.node,
+            steps=[cite.entry(self.node, index), cite.commit(self.node, self.commit_index)],
         )
 
     # --- reads
 
     def begin_read(self, read: Hashable) -> None:
         """Record the arrival of a linearizable read. `read` identifies it and its retries."""
-        self.reads.on_arrival(read, self.step, len(self.cluster.committed))
+        self.reads.on_arrival(read, self.step, len(self.cluster.committed), self.message)
 
     def check_read(self, read: Hashable, position: int, description: str) -> None:
         """Check that the node may answer a read with the state at `position`."""
@@ -388,6 +407,7 @@ class RaftMonitor:
             f"from {source}",
             code="raft-invalid-term-change",
             node=self.node,
+            steps=[self.disk.cite_term()],
         )
 
     def _receive_leader_request(
@@ -433,6 +453,7 @@ class RaftMonitor:
             f"term {self.disk.term}",
             code="raft-state-not-synced",
             node=self.node,
+            steps=[self.disk.cite_term()],
         )
 
     def _require_leader(self, message: Message) -> LeaderRules:
@@ -442,6 +463,7 @@ class RaftMonitor:
                 f"{self.node} sent {type(message).__name__}, but does not lead term {message.term}",
                 code="raft-not-leader",
                 node=self.node,
+                steps=[self.disk.cite_term(), cite.leadership(None, message.term)],
             )
         if message.term != self.disk.term:
             raise self._make_unsynced_term_error(message)

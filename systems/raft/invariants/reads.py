@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.state_machine import Message
+from weaklink.systems.raft.invariants import cite
+from weaklink.systems.raft.invariants.disk import SyncedRaftState
 from weaklink.systems.raft.message import ReadIndexReply, position_to_index
 
 
@@ -16,19 +18,20 @@ class ReadRules:
     that could have been stale. They measure time by counting the node's steps.
     """
 
-    def __init__(self, node: NodeId) -> None:
-        self._node = node
-        # For each read: the step of its first arrival, and the cluster's commit index then.
-        self._arrivals: dict[Hashable, tuple[int, int]] = {}
+    def __init__(self, disk: SyncedRaftState) -> None:
+        self._disk = disk
+        # For each read: the step of its first arrival, the cluster's commit index then, and the
+        # message.
+        self._arrivals: dict[Hashable, tuple[int, int, Message]] = {}
         self._last_arrival = 0
         self._requests: dict[int, int] = {}  # The step that sent each ReadIndex, by token.
         # The reads that arrived up to a step may be answered from a log index on: (step, index).
         # No pair is better than another in both respects, so both are ascending.
         self._confirmations: list[tuple[int, int]] = []
 
-    def on_arrival(self, read: Hashable, step: int, commit_index: int) -> None:
+    def on_arrival(self, read: Hashable, step: int, commit_index: int, message: Message) -> None:
         """Record that a read has arrived, when the cluster had committed up to `commit_index`."""
-        self._arrivals.setdefault(read, (step, commit_index))
+        self._arrivals.setdefault(read, (step, commit_index, message))
         self._last_arrival = step
 
     @property
@@ -66,14 +69,19 @@ class ReadRules:
 
         `description` names the read in an error message.
         """
-        node = self._node
-        arrival_step, commit_index = self._arrivals[read]
+        node = self._disk.node
+        arrival_step, commit_index, request = self._arrivals[read]
         if index < commit_index:
             raise InvariantViolationError(
                 f"{node} answered {description} as of entry {index}, but entry {commit_index} was "
                 "committed before it arrived",
                 code="raft-stale-read-index",
                 node=node,
+                steps=[
+                    cite.commit(None, commit_index),
+                    cite.arrival(node, request, description),
+                    cite.commit(node, index),
+                ],
             )
         for step, read_index in reversed(self._confirmations):
             if step < arrival_step:
@@ -85,4 +93,9 @@ class ReadRules:
             "with a commit in its term, and with a lease or a heartbeat sent after it arrived",
             code="raft-unconfirmed-read",
             node=node,
+            steps=[
+                cite.arrival(node, request, description),
+                cite.reply(node),
+                cite.leadership(node, self._disk.term),
+            ],
         )

@@ -9,4 +9,5 @@ Raft (see systems.raft.invariants).
     connection   the order and freshness of replies, and watches
     expiry       when a leader may expire a session
     client       what a client tells the next server when it reconnects
+    cite         the earlier steps that a violation shows in its picture
 """

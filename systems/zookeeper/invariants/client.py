@@ -8,6 +8,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Effect, Message, Send
+from weaklink.systems.zookeeper.invariants import cite
 from weaklink.systems.zookeeper.invariants.connection import TRIGGERED_WATCHES, find_watch
 from weaklink.systems.zookeeper.message import (
     ConnectRequest,
@@ -77,7 +78,7 @@ class ZkClientMonitor:
             if type(sent) is SessionRequest and sent.watch and sent.session in self._sessions:
                 self._sessions[sent.session].requests[sent.seq] = sent
             elif type(sent) is ConnectRequest and sent.session in self._sessions:
-                self._check_reconnection(sent, self._sessions[sent.session])
+                self._check_reconnection(effect, self._sessions[sent.session])
 
     def _record_message(self, message: StreamItem | ConnectResponse) -> None:
         if isinstance(message, ConnectResponse) and message.session not in self._sessions:
@@ -90,7 +91,8 @@ class ZkClientMonitor:
         else:
             session.receive(message)
 
-    def _check_reconnection(self, request: ConnectRequest, session: _ClientSession) -> None:
+    def _check_reconnection(self, send: Send, session: _ClientSession) -> None:
+        request: ConnectRequest = send.message
         session.use_connection(request.connection_id)
         required_zxid = max(request.min_zxid, request.last_seen_zxid)
         if required_zxid < session.seen_zxid:
@@ -108,4 +110,13 @@ class ZkClientMonitor:
             f"{self._client} resumes session {request.session}, and {problem}",
             code="zookeeper-invalid-reconnection",
             node=self._client,
+            effect=send,
+            steps=[
+                cite.seen_zxid(request.session, session.seen_zxid),
+                cite.seen_zxid(request.session, session.reply_zxid),
+                *(
+                    cite.watch(request.session, path)
+                    for _, path in sorted(session.watches ^ set(request.watches))
+                ),
+            ],
         )

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import position_to_index
+from weaklink.systems.zookeeper.invariants import cite
 from weaklink.systems.zookeeper.invariants.model import SESSION_ERRORS, ZooKeeperModel
 from weaklink.systems.zookeeper.message import (
     CHILD_WATCH,
@@ -91,6 +93,10 @@ class ConnectionRules:
             f"according to its log {problem}",
             code="zookeeper-invalid-connection",
             node=node,
+            steps=[
+                cite.session_change(node, self.session_id, self._model.index + 1),
+                cite.reconnection(node, self.session_id),
+            ],
         )
 
     def _check_freshness(self, zxid: int, action: str) -> None:
@@ -100,6 +106,11 @@ class ConnectionRules:
                 f"session has already seen zxid {self._seen_zxid:#x}",
                 code="zookeeper-older-than-seen",
                 node=self._node,
+                steps=[
+                    cite.seen_zxid(self.session_id, self._seen_zxid),
+                    cite.reconnection(self._node, self.session_id),
+                    cite.request(self._node, self.session_id, self._next_seq - 1),
+                ],
             )
 
     # --- watches
@@ -137,6 +148,7 @@ class ConnectionRules:
                 f"{event.path}, but no such change has triggered a watch",
                 code="zookeeper-spurious-watch-event",
                 node=self._node,
+                steps=[*self._cite_watch(event.path), cite.event(self.session_id, event.path)],
             )
         del self.due_events[event.kind, event.path]
         self._seen_zxid = max(self._seen_zxid, event.zxid)
@@ -149,14 +161,22 @@ class ConnectionRules:
                 f"watch on {path} {moment}",
                 code="zookeeper-watch-event-missed",
                 node=self._node,
+                steps=self._cite_watch(path),
             )
+
+    def _cite_watch(self, path: str) -> list[CitedStep]:
+        return [
+            cite.watch(self.session_id, path),
+            cite.change(self._node, path, self._model.index + 1),
+            cite.reconnection(self._node, self.session_id),
+        ]
 
     # --- replies
 
     def check_reply(self, request: SessionRequest | None, reply: SessionReply) -> None:
         """Check a reply, which must be that to the session's oldest request (paper, 2.3)."""
         if request is None or reply.seq != self._next_seq:
-            raise self._make_order_error(reply, f"when request {self._next_seq} was next")
+            raise self._make_order_error(reply, "when request {} was next", self._next_seq)
         self._next_seq += 1
         self.check_events_sent(f"when it answered request {reply.seq} at zxid {reply.zxid:#x}")
         if isinstance(request.body, WRITE_TYPES):
@@ -177,7 +197,7 @@ class ConnectionRules:
                 return
         elif executed == (reply.zxid, isinstance(result, ZkSuccess)):
             return
-        raise self._make_content_error(reply)
+        raise self._make_content_error(reply, cite.write(self._node, self.session_id, reply.seq))
 
     def _check_query_reply(self, query: ZkQuery, reply: SessionReply) -> None:
         session = self._model.sessions[self.session_id]
@@ -186,7 +206,7 @@ class ConnectionRules:
             session.last_write_seq > reply.seq
             and session.last_write_connection_id == self.connection_id
         ):
-            raise self._make_order_error(reply, f"after its later write {session.last_write_seq}")
+            raise self._make_order_error(reply, "after its later write {}", session.last_write_seq)
         if position_to_index(reply.zxid) < self._model.index:
             return  # A read may be stale, and the model keeps no earlier states.
 
@@ -203,19 +223,27 @@ class ConnectionRules:
             _, stat = value
             is_correct = stat.mzxid == znode.mzxid
         if not is_correct:
-            raise self._make_content_error(reply)
+            last_change = cite.change(self._node, query.path, self._model.index + 1)
+            raise self._make_content_error(reply, last_change)
 
-    def _make_order_error(self, reply: SessionReply, moment: str) -> InvariantViolationError:
+    def _make_order_error(
+        self, reply: SessionReply, template: str, other_seq: int
+    ) -> InvariantViolationError:
+        moment = template.format(other_seq)
         return InvariantViolationError(
             f"{self._node} answered request {reply.seq} of session {self.session_id} {moment}",
             code="zookeeper-reply-out-of-order",
             node=self._node,
+            steps=[
+                cite.request(self._node, self.session_id, seq) for seq in (reply.seq, other_seq)
+            ],
         )
 
-    def _make_content_error(self, reply: SessionReply) -> InvariantViolationError:
+    def _make_content_error(self, reply: SessionReply, cause: CitedStep) -> InvariantViolationError:
         return InvariantViolationError(
             f"{self._node} answered request {reply.seq} of session {self.session_id} with a result "
             f"that its log does not imply at zxid {reply.zxid:#x}",
             code="zookeeper-wrong-reply",
             node=self._node,
+            steps=[cite.request(self._node, self.session_id, reply.seq), cause],
         )

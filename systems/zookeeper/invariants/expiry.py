@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Message
+from weaklink.systems.zookeeper.invariants import cite
 from weaklink.systems.zookeeper.message import SessionPing, SessionRequest, TouchSessions
 
 
@@ -73,6 +75,7 @@ class ExpiryRules:
                 f"{self._node} has heard from session {min(missing)}, but did not tell the leader",
                 code="zookeeper-early-expiry",
                 node=self._node,
+                steps=[cite.sign_of_life(self._node, min(missing))],
             )
 
     def check_expiry(self, session_id: str, timeout: Nanos, now: Nanos) -> None:
@@ -89,4 +92,8 @@ class ExpiryRules:
                 f"{format_duration(timeout)}",
                 code="zookeeper-early-expiry",
                 node=self._node,
+                steps=[
+                    cite.sign_of_life(self._node, session_id),
+                    CitedStep.reaching(self._node, "role", "leader", "becomes the leader"),
+                ],
             )

@@ -8,8 +8,10 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.invariants import cite as raft_cite
 from weaklink.systems.raft.invariants.cluster import CommittedEntry
 from weaklink.systems.raft.message import make_position
+from weaklink.systems.zookeeper.invariants import cite
 from weaklink.systems.zookeeper.message import (
     ANY_VERSION,
     AttachSession,
@@ -110,6 +112,10 @@ class ZooKeeperModel:
                 f"in entry {self.index}, {self._node} {action} connection of session {session_id}",
                 code="zookeeper-invalid-connection",
                 node=self._node,
+                steps=[
+                    cite.entry(self._node, self.index),
+                    cite.session_change(self._node, session_id, self.index),
+                ],
             )
         if is_due:
             self.sessions[session_id].connection_id = move.connection_id
@@ -138,6 +144,11 @@ class ZooKeeperModel:
                 f"{self._node} {problem}",
                 code="zookeeper-write-out-of-order",
                 node=self._node,
+                steps=[
+                    cite.entry(self._node, self.index),
+                    cite.session_change(self._node, session_id, self.index),
+                    cite.write(self._node, session_id, txn.prev_write_seq),
+                ],
             )
         if not is_executed:
             return
@@ -196,11 +207,13 @@ class ZooKeeperModel:
         if path in self.znodes:
             raise self._make_write_error(op, "the znode exists")
         if parent is None or parent.owner is not None:
-            raise self._make_write_error(op, "its parent is missing or ephemeral")
+            raise self._make_write_error(op, "its parent is missing or ephemeral", parent_path)
         if "s" in op.flags:
             number = int(name[-_SEQUENCE_DIGITS:])
             if number <= parent.last_number:
-                raise self._make_write_error(op, f"its number {number} is not a new one")
+                raise self._make_write_error(
+                    op, f"its number {number} is not a new one", parent_path
+                )
             parent.last_number = number
         owner = session_id if "e" in op.flags else None
         self.znodes[path] = ModelZnode(op.data, self._zxid, self._zxid, owner)
@@ -216,12 +229,18 @@ class ZooKeeperModel:
         parent.pzxid = self._zxid
         self._changes += [("deleted", path), ("child", parent_path or "/")]
 
-    def _make_write_error(self, op: Any, problem: str) -> InvariantViolationError:
+    def _make_write_error(
+        self, op: Any, problem: str, related: str = ""
+    ) -> InvariantViolationError:
         return InvariantViolationError(
             f"{self._node} let {type(op).__name__} of {op.path} succeed in entry {self.index}, "
             f"but {problem}",
             code="zookeeper-invalid-write",
             node=self._node,
+            steps=[
+                cite.entry(self._node, self.index),
+                cite.change(self._node, related or op.path, self.index),
+            ],
         )
 
     # --- the server's state
@@ -249,6 +268,11 @@ class ZooKeeperModel:
                 f"{problem}",
                 code="zookeeper-state-mismatch",
                 node=self._node,
+                steps=[
+                    raft_cite.snapshot(self._node, self.index),
+                    cite.session_change(self._node, session_id, self.index + 1),
+                    cite.write(self._node, session_id, session.last_write_seq),
+                ],
             )
 
     def _check_znode(self, machine: ZooKeeperStateMachine, path: str) -> None:
@@ -271,4 +295,9 @@ class ZooKeeperModel:
                 f"implies {template.format(*expected) if expected else 'no znode'}",
                 code="zookeeper-state-mismatch",
                 node=self._node,
+                steps=[
+                    cite.entry(self._node, self.index),
+                    cite.change(self._node, path, self.index),
+                    raft_cite.snapshot(self._node, self.index),
+                ],
             )

@@ -21,6 +21,7 @@ from weaklink.harness.interfaces.system import StepChecker, StepMonitor
 from weaklink.systems.raft.invariants.cluster import CommittedEntry, RaftClusterRecord
 from weaklink.systems.raft.invariants.monitor import RaftMonitor
 from weaklink.systems.raft.message import LogSuffix, position_to_index
+from weaklink.systems.zookeeper.invariants import cite
 from weaklink.systems.zookeeper.invariants.client import ZkClientMonitor
 from weaklink.systems.zookeeper.invariants.connection import ConnectionRules
 from weaklink.systems.zookeeper.invariants.expiry import ExpiryRules
@@ -106,8 +107,12 @@ class _ServerMonitor(RaftMonitor):
     def _check_sessions(self, *, has_applied: bool) -> None:
         sent = self._sent
         self._sent = []
-        for client, message in sent:
-            self._check_client_message(client, message)
+        try:
+            for client, message in sent:
+                self._check_client_message(client, message)
+        except InvariantViolationError as error:
+            error.effect = Send(client, message)
+            raise
         if has_applied:
             self._advance_model(self.commit_index)
             self._check_state()
@@ -256,4 +261,8 @@ class _ServerMonitor(RaftMonitor):
                 "no entry that ends it",
                 code="zookeeper-early-expiry",
                 node=self.node,
+                steps=[
+                    cite.sign_of_life(self.node, session_id),
+                    cite.session_change(self.node, session_id, self.disk.last_index + 1),
+                ],
             )

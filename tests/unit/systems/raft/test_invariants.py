@@ -291,12 +291,12 @@ def test_commit_rule_agrees_with_counting(voters: list[str], extra: list[str]) -
 def test_read_rule_agrees_with_a_search_of_all_confirmations(seeds: Seeds) -> None:
     for seed in seeds(100):
         rng = Random(seed)
-        rules = ReadRules("n1")
+        rules = ReadRules(SyncedRaftState("n1", RaftConfiguration({"n1": 0})))
         confirmations = [(rng.randrange(8), rng.randrange(8)) for _ in range(rng.randrange(7))]
         for confirmation in confirmations:
             rules.confirm(*confirmation)
         arrival = rng.randrange(8)
-        rules.on_arrival("read", arrival, 0)
+        rules.on_arrival("read", arrival, 0, None)
         for answer in range(8):
             if any(step >= arrival and index <= answer for step, index in confirmations):
                 rules.check_answer("read", answer, "a read")
