@@ -350,6 +350,14 @@ def _to_fuzz_job(
     return replace(job, plans=tuple(base_plans), baseline_plans=(), fuzz_seed=first_seed)
 
 
+def list_fuzz_plans(system: str, bug: str) -> Sequence[Plan]:
+    """Return the base plans from which `--fuzz` generates the plans for one bug."""
+    names = list_plan_names(system)
+    variants = _select_variants(load_variants(system, names), [bug])
+    (job,) = _make_search_jobs(variants, names, seeds=1)
+    return _to_fuzz_job(job, variants, list(map(load_sim_plan, names)), 0).plans
+
+
 def load_sim_plan(name: str) -> Plan:
     return plan_loader.load_plans([str(find_bundled_plan(name))], PlanOverrides(driver="sim"))[0]
 
