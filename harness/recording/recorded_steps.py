@@ -13,7 +13,7 @@ from msgspec import Struct, structs
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.text import pluralize
-from weaklink.harness.history.formatting import describe_call, describe_invocation
+from weaklink.harness.history.formatting import describe_call, describe_invocation, format_zxid
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import (
@@ -186,7 +186,7 @@ class ValueFormatter:
         if depth <= 0:
             return "…"
         return ", ".join(
-            f"{name}={self._format_nested(value, depth - 1, brief)}"
+            f"{name}={self._format_nested(_name_zxid(name, value), depth - 1, brief)}"
             for name, value in fields.items()
         )
 
@@ -290,7 +290,8 @@ class StepDescriber:
 
         changes = []
         for name in sorted(step.changes, key=priority):
-            old, new = (self.formatter.format(value, width) for value in step.changes[name])
+            values = (_name_zxid(name, value) for value in step.changes[name])
+            old, new = (self.formatter.format(value, width) for value in values)
             path = _shorten(self.formatter.redact(name), MAX_BRIEF_WIDTH)
             changes.append(f"{path} {old} → {new}")
         return truncate_list(changes, limit)
@@ -320,6 +321,12 @@ def truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
     """Keep the first `limit` strings, and replace two or more others with "and N more"."""
     omitted = len(texts) - limit
     return (*texts[:limit], f"and {omitted} more") if omitted > 1 else tuple(texts)
+
+
+def _name_zxid(field: str, value: Any) -> Any:
+    """Return a field's value, or a text such as "1:30" if it is a ZooKeeper transaction ID."""
+    is_zxid = type(value) is int and value > 0 and field.endswith(("zxid", "applied_position"))
+    return format_zxid(value) if is_zxid else value
 
 
 def _shorten(text: str, max_width: int) -> str:

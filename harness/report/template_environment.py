@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,8 +20,10 @@ from weaklink.harness.report.text.verdicts import format_metric, tabulate_record
 
 if TYPE_CHECKING:
     from jinja2 import Environment
+    from markupsafe import Markup
 
 TEMPLATES_DIR = Path(__file__).with_name("templates")
+_CODE_SPAN = re.compile(r"`([^`\n]+)`")
 
 
 def create_jinja_env(*more_directories: Path) -> Environment:
@@ -43,8 +47,18 @@ def create_jinja_env(*more_directories: Path) -> Environment:
     env.globals["FileKind"] = FileKind
     env.filters["figure"] = format_metric
     env.filters["heading"] = remove_backticks
+    env.filters["prose"] = _format_prose
+    env.filters["shell_word"] = lambda value: shlex.quote(str(value))
     env.filters["grid"] = tabulate_records
     return env
+
+
+def _format_prose(text: object) -> Markup:
+    """Escape one of Weaklink's sentences, and show what it has between backticks as code."""
+    from markupsafe import Markup, escape
+
+    escaped = str(escape(strip_control_chars(str(text))))
+    return Markup(_CODE_SPAN.sub(r"<code>\1</code>", escaped))
 
 
 def create_markdown_env(*more_directories: Path) -> Environment:

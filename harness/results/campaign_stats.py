@@ -66,6 +66,7 @@ RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 _OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
 _RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
+_REPLAYED_DIRECTORY = re.compile(rf" replay .*?([^/' ]+/{_RUN_DIRECTORY_PATTERN.pattern}[^/' ]*)")
 
 
 class _SavedEvidence(Struct, frozen=True):
@@ -358,6 +359,16 @@ def is_replay_command(command: str) -> bool:
     Such runs are excluded from a plan's failure rate.
     """
     return bool(_RUN_DIRECTORY_PATTERN.search(command))
+
+
+def find_replayed_directory(command: str) -> str:
+    """Return the directory, within its results directory, that a command replays, or "".
+
+    >>> find_replayed_directory("weaklink replay '/my results/stale/20270105T023000.000+0000'")
+    'stale/20270105T023000.000+0000'
+    """
+    match = _REPLAYED_DIRECTORY.search(command)
+    return match[1] if match else ""
 
 
 def list_run_directories(results_dir: Path) -> list[Path]:

@@ -267,7 +267,7 @@ def load_triage(
             run.signature = migrate_signature(run.signature, program_names)
     tallies = campaign_stats.group_into_sessions(
         campaigns.values(),
-        _mark_accepted_reproductions(results_dir, runs, campaigns.values()),
+        _omit_repeats(_mark_accepted_reproductions(results_dir, runs, campaigns.values())),
         campaign_stats.get_session_id(),
     )
     if not tallies:
@@ -318,6 +318,17 @@ def load_triage(
         obsolete_acceptances=tuple(obsolete),
         unseen_acceptances=tuple(unseen),
     )
+
+
+def _omit_repeats(runs: Sequence[SavedRunSummary]) -> list[SavedRunSummary]:
+    """Return `runs` without the replays that show the failure of their original once more."""
+    signatures = {run.directory: run.signature for run in runs if run.signature}
+
+    def is_repeat(run: SavedRunSummary) -> bool:
+        original = campaign_stats.find_replayed_directory(run.reproduce)
+        return original != run.directory and signatures.get(original) == run.signature
+
+    return [run for run in runs if not is_repeat(run)]
 
 
 def _mark_accepted_reproductions(

@@ -70,7 +70,8 @@ window.measures = (() => {
     const flaws = [], page = document.documentElement, found = lines();
     if (page.scrollWidth > page.clientWidth) flaws.push(`the page is ${page.scrollWidth} pixels wide`);
     for (const image of document.querySelectorAll("img:not(a.card img)")) { // A card has a mere preview.
-      if (isShown(image) && image.width < SMALLEST_SCALE * image.naturalWidth)
+      const caption = image.closest("figure")?.querySelector("figcaption"); // So has a figure with words.
+      if (isShown(image) && !(caption && isShown(caption)) && image.width < SMALLEST_SCALE * image.naturalWidth)
         flaws.push(`the image '${short(image.alt)}' is too small`);
     }
     found.sort((a, b) => a.seen.top - b.seen.top).forEach((line, i) => {

@@ -68,7 +68,7 @@ class Browser:
             page.on("pageerror", lambda error: errors.append(f"error: {error}"))
             page.on("console", lambda m: m.type == "error" and errors.append(f"error: {m.text}"))
             page.add_init_script(path=_MEASUREMENT_SCRIPT)
-            page.goto(path.resolve().as_uri())
+            page.goto(path.absolute().as_uri())
             yield page
         finally:
             page.close()

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.exhibits import PartialLinearization
+from weaklink.checker.proof.exhibits import ClientPeriod, PartialLinearization
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.text import sanitize_line
-from weaklink.harness.history.formatting import format_call_label, format_route
+from weaklink.harness.history.formatting import format_call_label, format_client, format_route
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.recording.focus import find_stuck_time
 from weaklink.harness.report.plots.transaction_graph import render_transaction_graph
@@ -47,6 +47,15 @@ class ViewerLinearization(Struct, frozen=True):
     covers_full_prefix: bool
 
 
+class ViewerClientPeriod(Struct, frozen=True):
+    """A period in the life of a process that explains an anomaly, such as a pause."""
+
+    process: str
+    start: Nanos
+    end: Nanos
+    label: str
+
+
 class PageAnomaly(Struct, frozen=True):
     """An anomaly, or a failure without a counterexample, as the page's script receives it.
 
@@ -70,6 +79,7 @@ class PageAnomaly(Struct, frozen=True):
     ops: tuple[int, ...] = ()
     op_names: dict[int, str] = {}
     observations: tuple[int, ...] = ()
+    client_periods: tuple[ViewerClientPeriod, ...] = ()
     linearizations: tuple[ViewerLinearization, ...] = ()
 
     def list_named_ops(self) -> set[int]:
@@ -119,6 +129,7 @@ def build_anomaly_panel(
     view = ProofView(anomaly, history)
     shown = view.calls if view.proof.edges else view.select_calls(MAX_OPS_WITHOUT_CYCLE)
     violating_call = None if anomaly.proof.culprit is None else calls.get(anomaly.proof.culprit)
+    processes = {call.invoke.process: format_client(call.invoke) for call in shown.values()}
     page_anomaly = PageAnomaly(
         title=title,
         time=violating_call.last_op.time if violating_call else anomaly.window[1],
@@ -126,6 +137,13 @@ def build_anomaly_panel(
         ops=tuple(shown),
         op_names=anomaly.proof.names,
         observations=anomaly.proof.events,
+        client_periods=tuple(
+            ViewerClientPeriod(
+                processes[period.process], period.start, period.end, sanitize_line(period.label)
+            )
+            for period in anomaly.proof.list_exhibits(ClientPeriod)
+            if period.process in processes
+        ),
         linearizations=tuple(
             _build_linearization(linearization, calls, history.end_time)
             for linearization in anomaly.proof.list_exhibits(PartialLinearization)

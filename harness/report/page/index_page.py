@@ -34,6 +34,7 @@ from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable
+from weaklink.harness.report.page.caption import load_caption
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
@@ -127,6 +128,7 @@ class FailureCard(Struct, frozen=True):
         cause: The likely cause in a sentence, or "".
         plot: The plot that best explains the failure, if there is one.
         details: The check's message or the error, if no plot of an anomaly says as much.
+        caption: What `plot` shows, in words, for a screen on which it is too small to read.
     """
 
     group: FailureGroup
@@ -134,6 +136,7 @@ class FailureCard(Struct, frozen=True):
     cause: str
     plot: Path | None
     details: str
+    caption: Sequence[str] = ()
 
 
 class LatestRunCard(Struct, frozen=True):
@@ -275,7 +278,7 @@ def _build_failure_card(group: FailureGroup, number: int) -> FailureCard:
         with suppress(UserError):
             saved = safe_read_json(group.run_dir / FAILURE_JSON_FILE, _SavedFailure)
     if group.plot:
-        return FailureCard(group, number, saved.cause, group.plot, "")
+        return FailureCard(group, number, saved.cause, group.plot, "", load_caption(group.run_dir))
 
     plot = None
     if group.run_dir and group.exit_code == EXIT_FAILED:  # Such as an outage or a crash.

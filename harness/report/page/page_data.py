@@ -24,12 +24,14 @@ from weaklink.harness.history.formatting import (
     format_client,
     format_op_error,
     format_unquoted,
+    format_zxid,
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
 from weaklink.harness.recording.recording import Recording
 from weaklink.harness.report.page.anomaly_panel import PageAnomaly
 from weaklink.harness.report.page.node_records import NodeRecords
+from weaklink.harness.report.page.recorded_roles import apply_recorded_roles
 from weaklink.harness.report.palette import get_fault_color
 from weaklink.harness.report.swimlanes import build_marks, list_observations
 from weaklink.harness.results.node_logs import LogLine
@@ -108,6 +110,7 @@ class PageData(Struct, frozen=True):
         is_timed: False if the history has no timestamps, so that times only give an order.
         op_gaps: The intervals in which operations began that are not in `ops`.
         histogram: For each outcome, the number of invocations in equal parts of the whole run.
+        tokens: The form in which labels show each fencing token that is a zxid, by its digits.
         notes: Sentences about what is missing.
     """
 
@@ -124,6 +127,7 @@ class PageData(Struct, frozen=True):
     logs: list[LogLine]
     recording: Recording
     histogram: dict[str, list[int]]
+    tokens: dict[str, str]
     notes: list[str]
 
 
@@ -201,6 +205,7 @@ def build_page_data(
         indices |= anomaly.list_named_ops()
 
     periods = [period for node_periods in periods_by_node.values() for period in node_periods]
+    periods = apply_recorded_roles(periods, records.recording)
     periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
     faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
     episodes = limiter.select(
@@ -228,6 +233,7 @@ def build_page_data(
         logs=logs,
         recording=records.recording,
         histogram=_build_histogram(all_calls, end),
+        tokens=_name_tokens(calls[index] for index in indices),
         notes=[sanitize_line(note) for note in (*records.notes, *limiter.notes)],
     )
 
@@ -294,7 +300,7 @@ def _build_operation(call: Call, run_end: Nanos) -> PageOperation:
         process=format_client(op),
         node=sanitize_line(call.served_by),
         start=op.time,
-        end=call.completion.time if call.completion else run_end,
+        end=call.completion.time if call.completion else run_end - 1,
         outcome=call.outcome,
         text=description.format_label(),
         facts=_list_call_facts(call, description),
@@ -310,7 +316,7 @@ def _list_call_facts(call: Call, description: CallDescription) -> dict[str, str]
         "argument": op.value,
         "result": last.value if last.type == "ok" and last.value != op.value else None,
         "observed": last.observed,
-        "position": last.position,
+        "position": format_zxid(last.position) if type(last.position) is int else last.position,
     }
     facts = {
         name: format_unquoted(value, 120)
@@ -322,9 +328,19 @@ def _list_call_facts(call: Call, description: CallDescription) -> dict[str, str]
         if whole_label != description.format_label():
             facts.pop("argument", None)
             facts["in full"] = truncate_end(whole_label, MAX_LINE_CHARS)
+    if call.completion is None:
+        facts["note"] = "it was still pending when the run ended"
     if last.error is not UNSET:
         facts["error"] = format_op_error(last.error, 120)
     return facts
+
+
+def _name_tokens(calls: Iterable[Call]) -> dict[str, str]:
+    results = (call.result for call in calls if call.is_ok and isinstance(call.result, Mapping))
+    tokens = (result.get("token") for result in results)
+    return {
+        str(token): format_zxid(token) for token in tokens if type(token) is int and token >> 32 > 0
+    }
 
 
 def _find_op_gaps(calls: Sequence[Call], shown: set[int]) -> list[tuple[Nanos, Nanos]]:

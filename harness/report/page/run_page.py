@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import os
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -13,8 +14,10 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
+from weaklink.harness.history.formatting import format_unquoted
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import to_json_data
 from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.matrix_labels import format_cell
@@ -62,6 +65,7 @@ from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.headlines import describe_outcome
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
+from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import safe_read_bytes
 from weaklink.nemesis.recorded.episodes import find_episodes
 
@@ -134,7 +138,10 @@ def write_run_page(
         "facts": [
             (label, additions.facts.get(label, value)) for label, value in _list_run_facts(run)
         ],
+        "directory": run.directory,
+        "saved_as": quote(os.fsencode("/".join(run.directory.resolve().parts[-2:]))),
         "command": run.command,
+        "replay_command": format_replay_command(run.directory),
         "tabs": additions.tabs,
         "explanations": additions.explanations,
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
@@ -270,6 +277,7 @@ def _write_page(
         heading=heading,
         panels=panels,
         further_anomalies=anomalies[MAX_PLOTS:],
+        unexplained=list(_describe_unexplained(results)),
         omissions=data.notes,
         has_recording=(directory / RECORDING_FILE).exists(),
         plots=[(title, quote(path.relative_to(directory).as_posix())) for title, path in plots],
@@ -282,6 +290,22 @@ def _write_page(
         redirect = environment.get_template("redirect.html.j2")
         html = redirect.render(style=Markup(read_stylesheet()), target=f"../{PAGE_FILE}")
         write_atomic(directory / ANOMALIES_DIR / "index.html", html)
+
+
+def _describe_unexplained(results: Mapping[str, CheckResult]) -> Iterator[str]:
+    """Yield a sentence for the violations that the checks counted, but the page has no proof of."""
+    anomaly_count = sum(len(result.anomalies) for result in results.values())
+    if anomaly_count > MAX_PLOTS:
+        yield f"The tab Charts lists {anomaly_count - MAX_PLOTS:,} more."
+    for name, result in results.items():
+        if not result.anomalies:
+            continue
+        explained = [to_json_data(anomaly.key) for anomaly in result.anomalies]
+        keys = [key for key in result.data.get("invalid_keys", ()) if key not in explained]
+        if keys:
+            count = pluralize(len(keys), "more key")
+            listed = join_truncated(map(format_unquoted, keys), MAX_PLOTS)
+            yield f"No proof is shown for {count} on which `{name}` fails: {listed}."
 
 
 def _read_viewer_files(pattern: str) -> str:

@@ -36,6 +36,8 @@ function show() {
     : more.hidden ? "" : `${limit.toLocaleString("en")} of ${found.length.toLocaleString("en")} runs are shown.`;
 }
 filter.addEventListener("input", show);
+// After Back, a browser restores the filter's text without an input event.
+addEventListener("pageshow", () => setTimeout(() => filter.value && show()));
 more.addEventListener("click", () => { limit *= 5; show(); });
 heads.forEach((head, i) => head.addEventListener("click", () => {
   const up = head.getAttribute("aria-sort") === "descending";

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 from pathlib import Path
 from typing import Any
 
@@ -105,13 +107,49 @@ def test_page_of_an_accepted_failure_says_so_even_if_it_is_rendered_again(tmp_pa
 
 
 @pytest.mark.slow
-def test_phone_shows_the_start_of_a_plot_with_its_title_and_row_labels(
-    browser: Browser, tmp_path: Path
+@pytest.mark.parametrize("name", ["register", "transactions"])
+def test_phone_shows_a_whole_plot_and_its_proof_in_words(
+    browser: Browser, name: str, tmp_path: Path
 ) -> None:
-    run_named_plan("register", tmp_path)
+    run_dir, _ = run_named_plan(name, tmp_path)
+    sentences = json.loads((run_dir / "failure.json").read_text())["conflict_edges"]
     with browser.open(write_results_index(tmp_path), 360) as page:
         image = page.locator("figure img").bounding_box()
-    assert 0 < image["x"] < 60
+        assert 0 < image["x"] < image["x"] + image["width"] < 360
+        assert page.locator("figcaption p").all_inner_texts()[-len(sentences) :] == sentences
+        assert find_layout_problems(page) == []
+
+
+@pytest.mark.slow
+def test_command_of_a_copied_index_repeats_the_failure_without_counting_it(
+    browser: Browser, tmp_path: Path
+) -> None:
+    run_named_plan("register", tmp_path / "results")
+    write_results_index(tmp_path / "results")
+    copy = (tmp_path / "results").rename(tmp_path / "last night's")
+    with browser.open(copy / "index.html") as page:
+        before = page.inner_text("article")
+        assert main(shlex.split(page.inner_text("article pre.command code"))[1:]) == 1
+        page.reload()
+        assert page.inner_text("#saved-runs") == "2 runs saved"
+        assert page.inner_text("article") == before
+
+
+@pytest.mark.slow
+def test_table_of_runs_has_room_for_summaries_and_keeps_its_filter_after_back(
+    browser: Browser, tmp_path: Path
+) -> None:
+    for name in ("register", "passing"):
+        plan = {**SHORT_RUN_SETTINGS, **PLANS[name], "name": f"{name}{'-with-a-long-name' * 3}"}
+        run_plan(load_plan(plan), RunOptions(results_dir=tmp_path))
+    with browser.open(write_results_index(tmp_path), 1280) as page:
+        assert page.locator("#runs td.what").first.bounding_box()["width"] > 400
+        page.fill("#filter", "passing")
+        page.click("#runs a")
+        page.wait_for_selector("#lanes")
+        page.go_back()
+        page.wait_for_selector("#runs tbody tr:only-child")
+        assert page.input_value("#filter") == "passing"
 
 
 @pytest.fixture

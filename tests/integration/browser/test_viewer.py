@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pytest
 
 from tests.support.browser import Browser, find_layout_problems, launch_browser
 from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
+from tests.support.paths import ROOT
 from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
 from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
@@ -20,6 +22,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
 from weaklink.harness.recording.builder import save_recording
 from weaklink.harness.recording.recording import (
     MessageOutcome,
@@ -190,6 +193,78 @@ def test_links_lead_to_the_index_and_back(page: Any, run_dir: Path) -> None:
     page.wait_for_selector(".op.violation")
 
 
+def test_address_restores_the_zoom(page: Any) -> None:
+    bar = page.locator(".op.violation")
+    original = bar.bounding_box()
+    page.keyboard.press("+")
+    page.wait_for_url("**/report.html#view=*")
+    page.keyboard.press("ArrowLeft")
+    zoomed = bar.bounding_box()
+    page.click("[data-panel=logs]")
+    page.go_back()
+    page.reload()
+    assert bar.bounding_box() == pytest.approx(zoomed, abs=0.1)
+    assert zoomed["width"] > 1.5 * original["width"]
+    for view in ("9-1", "0-1e30", "x", "-5"):
+        page.goto(f"{page.url.partition('#')[0]}#view={view}")
+        page.reload()
+        assert bar.bounding_box() == original
+
+
+def test_keyboard_reaches_the_proof_follows_an_operation_and_keeps_its_focus(page: Any) -> None:
+    for key in ("Tab", "Enter", "Tab"):
+        page.keyboard.press(key)
+    assert page.locator("#proof .cycle button:focus").count() == 1
+
+    page.locator("#states button").first.press("Enter")  # The jump replaces this link.
+    assert page.locator("#details:focus").count() == 1
+
+    page.keyboard.press("0")
+    page.focus("#list")
+    while not get_selection(page).startswith("op-"):
+        page.keyboard.press("ArrowUp")
+    assert page.is_hidden("#following")
+    assert "Follow its messages" in page.inner_text("#details")
+    page.keyboard.press("Enter")
+    assert page.inner_text(".row.selected .what") in page.inner_text("#followed-op")
+    page.press("[data-action=unfollow]", "Enter")  # This hides the button.
+    assert page.locator("#details:focus").count() == 1
+
+
+@pytest.mark.parametrize("alias", ["latest", "stale/latest"])
+def test_moved_page_has_a_working_link_and_command_through_latest(
+    browser: Browser, run_dir: Path, alias: str
+) -> None:
+    results = run_dir.parents[1]
+    with browser.open(results / alias / "report.html") as page:
+        assert f"/{alias}/report.html" in page.url
+        assert shlex.split(page.text_content("#command"))[1:] == ["replay", str(run_dir)]
+        page.get_by_role("link", name="Results", exact=True).click()
+        page.wait_for_url((results / "index.html").as_uri())
+    assert browser.errors == []
+
+
+def test_lock_shows_the_pause_of_its_holder_and_zxids_as_in_the_proof(
+    browser: Browser, tmp_path: Path
+) -> None:
+    plan = load_plan(ROOT / "plans/zookeeper/recipes/lock-no-fencing.yaml")
+    directory = run_plan(plan, RunOptions(results_dir=tmp_path)).directory
+    assert directory
+    with browser.open(directory / "report.html") as page:
+        pause = page.locator(".period", has_text="paused for").bounding_box()
+        write = page.locator(".op.violation").bounding_box()
+        assert (
+            write["x"] - 2 <= pause["x"] < pause["x"] + pause["width"] < write["x"] + write["width"]
+        )
+        assert 0 < pause["y"] - write["y"] < 30
+        page.click("#all-messages")
+        page.fill("#search", "42949")
+        assert page.inner_text("#list") == "No events match."
+        page.fill("#search", "zxid=1:")
+        assert list_rows(page)
+    assert browser.errors == []
+
+
 def list_arrows(page: Any) -> list[str]:
     """Return the sender, receiver and type of each arrow, with "client" for any process."""
     titles = page.locator(".arrow > title").all_text_contents()
@@ -246,6 +321,18 @@ def test_stall_opens_on_the_stuck_state(browser: Browser, tmp_path: Path) -> Non
     with browser.open(write_page(tmp_path, builder.build_history(), result)) as page:
         assert page.locator("#states td").all_inner_texts() == ["99"]
         assert "no write was served" in page.inner_text("#headline").lower()
+    assert browser.errors == []
+
+
+def test_pending_operation_has_the_last_states(browser: Browser, tmp_path: Path) -> None:
+    history = History([Op(index=0, time=MS, process=0, type="invoke", f="read")])
+    steps = (StepRecord(9 * MS, "n1", "timer 'tick' fires"),)
+    states = (StateRecord(9 * MS, "n1", {"term": "2"}, 0),)
+    save_recording(tmp_path, Recording(("n1",), ((0, 9 * MS),), steps, states=states))
+    with browser.open(write_page(tmp_path, history)) as page:
+        page.click(".row.kind-op")
+        assert "still pending" in page.inner_text("#details")
+        assert page.locator("#states td").all_inner_texts() == ["2"]
     assert browser.errors == []
 
 

@@ -1,4 +1,4 @@
-// Save the reader's settings in the address, so that a link leads to the same selection.
+// Save the reader's settings in the address, so that a link leads to the same selection and zoom.
 
 /**
  * @param {Run} run
@@ -55,12 +55,32 @@ function parseAddress(run, hash) {
 }
 
 /**
+ * Return the visible interval that an address names, if it is valid.
+ *
  * @param {Run} run
- * @param {Settings} settings
+ * @param {string} hash
+ * @returns {Span | undefined}
  */
-function formatAddress(run, settings) {
+function parseView(run, hash) {
+  const text = new URLSearchParams(hash.slice(1)).get("view") ?? "";
+  const [start, end] = text.split("-").map(parseFloat);
+  return start < end && end <= run.data.end ? [start, end] : undefined;
+}
+
+/**
+ * @param {Scene} scene
+ * @param {Span} view
+ */
+function formatAddress(scene, view) {
+  /** @param {Span} span */
+  const formatView = (span) => span.map((time) => Number(time.toFixed(3))).join("-");
   /** @type {Record<string, unknown>} */
-  const defaults = { ...getDefaultSettings(run, settings.anomaly), anomaly: 1 };
-  const changed = Object.entries(settings).filter(([name, value]) => value !== defaults[name]);
+  const defaults = {
+    ...getDefaultSettings(scene.run, scene.settings.anomaly),
+    anomaly: 1,
+    view: formatView(chooseView(scene)),
+  };
+  const values = Object.entries({ ...scene.settings, view: formatView(view) });
+  const changed = values.filter(([name, value]) => value !== defaults[name]);
   return `#${new URLSearchParams(changed.map(([name, value]) => [name, String(value)]))}`;
 }

@@ -163,7 +163,7 @@ function showLastContacts(container, run, stepIndex) {
  * @param {Scene} scene
  * @param {Operation} op
  */
-function showOperation(container, { run, linearization }, op) {
+function showOperation(container, { run, linearization, followed }, op) {
   const duration = run.data.is_timed ? `, for ${formatDuration(op.end - op.start)}` : "";
   const facts = {
     invoked: run.formatTime(op.start) + duration,
@@ -185,6 +185,9 @@ function showOperation(container, { run, linearization }, op) {
       line.append(" To add them, run ");
       addHtml(line, "code", `${command.textContent} --at ${(op.start / 1e9).toFixed(6)}s`);
     }
+  }
+  if (run.recordedOps.has(op.index) && op !== followed) {
+    addEventLink(addHtml(container, "p"), "Follow its messages", `op-${op.index}`);
   }
   const reply = run.getInput(run.steps.findIndex((step) => step.completed?.includes(op.index)));
   if (reply?.sending_step !== undefined) {

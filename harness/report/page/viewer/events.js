@@ -95,7 +95,7 @@ function listRoleChanges(periods) {
     const follows = previous?.node === period.node && previous.end === period.start;
     const isNew = period.start === 0 || (follows && describeRole(previous) !== role);
     if (role && isNew && !period.is_from_before_restart) {
-      events.push(makeEvent("role", index, period.start, period.node, `reports its role: ${role}`));
+      events.push(makeEvent("role", index, period.start, period.node, `role: ${role}`));
     }
   });
   return events;

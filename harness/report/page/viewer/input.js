@@ -27,7 +27,14 @@ function handleControls(viewer) {
     "previous-op": () => viewer.followNeighbor(-1),
     "next-op": () => viewer.followNeighbor(1),
     unfollow: () => viewer.stopFollowing(),
-    search: () => getElement("search").focus(),
+    search: () => {
+      if (!getElement("search").getClientRects().length) viewer.update({ panel: "events" });
+      getElement("search").focus();
+    },
+    "show-proof": () => {
+      viewer.update({ tab: "timeline", panel: "proof" }, "replace");
+      getElement("proof").focus();
+    },
     copy: copyCommand,
   };
 
@@ -62,6 +69,9 @@ function handleControls(viewer) {
     if (["Enter", " "].includes(event.key) && target.matches("[role=button]")) {
       event.preventDefault();
       activate(target);
+    }
+    if (event.key === "Enter" && target.matches("#list, #lanes, #details")) {
+      viewer.choose(viewer.scene.selected.id);
     }
     let action = KEY_ACTIONS.get(event.key);
     if (target.id === "list" && event.key === "ArrowUp") action = "previous";

@@ -105,7 +105,17 @@ function findIdleNodes(run, activeLanes, selected) {
  * @param {number} preferredHeight
  */
 function layOutLanes(
-  { run, linearization, mainOps, otherOps, messages, events, activeLanes: active, foldedNodes },
+  {
+    run,
+    anomaly,
+    linearization,
+    mainOps,
+    otherOps,
+    messages,
+    events,
+    activeLanes: active,
+    foldedNodes,
+  },
   top,
   preferredHeight,
 ) {
@@ -131,7 +141,10 @@ function layOutLanes(
   };
 
   if (linearization) addLane([MODEL_LANE], "model", 40, 12);
-  for (const name of main) addLane([name], "process", linearization ? 44 : 34, 24);
+  for (const name of main) {
+    const hasPeriod = anomaly?.client_periods.some((period) => period.process === name);
+    addLane([name], "process", hasPeriod ? 50 : linearization ? 44 : 34, 24);
+  }
   if (hasOtherClients) addLane([OTHER_CLIENTS], "other", 16, 8);
   const activeCount = run.data.nodes.filter((name) => active.has(name)).length;
   const idleHeight = (run.nodes.size - foldedNodes.size - activeCount) * IDLE_NODE_HEIGHT;

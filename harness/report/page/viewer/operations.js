@@ -7,6 +7,14 @@ function drawOperations(drawing) {
   const main = listOps(run, new Set([anomaly?.violating_op ?? -1, ...mainOps]));
   for (const op of main) drawOperation(drawing, op, true);
   for (const op of scene.otherOps) drawOperation(drawing, op, false);
+  for (const period of anomaly?.client_periods ?? []) {
+    const { y } = findLane(drawing, period.process);
+    const attributes = { class: "period stopped", y: y + 10, height: 14 };
+    const bounds = drawInterval(drawing, period, attributes, `${period.process}: ${period.label}`);
+    if (bounds) {
+      labels.place(period.label, bounds[0], y + 17, [drawing.left, drawing.right], "plain strong");
+    }
+  }
   if (!settings.allOps) return;
   const first = [...lanes.values()].find(
     (lane) => lane.kind === "other" && lane.label !== OTHER_CLIENTS,

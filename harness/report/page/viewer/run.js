@@ -197,3 +197,20 @@ class Run {
     return this.data.is_timed ? `${(time / 1e9).toFixed(decimals)} s` : `event ${Math.round(time)}`;
   }
 }
+
+/**
+ * Spell each fencing token as the labels do, also where a message or a result merely carries it.
+ *
+ * @param {PageData} data
+ * @returns {PageData}
+ */
+function nameTokens(data) {
+  if (!Object.keys(data.tokens).length) return data;
+  /** @type {(key: string, value: unknown) => unknown} */
+  const rename = (_, value) =>
+    typeof value === "string"
+      ? value.replace(/\b\d{10,}\b/g, (digits) => data.tokens[digits] ?? digits)
+      : value;
+  const { recording, ops } = data;
+  return { ...data, ...JSON.parse(JSON.stringify({ recording, ops }), rename) };
+}

@@ -231,6 +231,7 @@ function buildScene(run, settings) {
 
   const times = events.map((event) => event.time);
   for (const op of listOps(run, settings.allOps ? run.ops.keys() : mainOps)) times.push(op.start);
+  for (const period of anomaly?.client_periods ?? []) times.push(period.start, period.end);
   for (const index of selectedMessages) messages.add(index);
   for (const index of messages) {
     const { sent, received } = run.messages[index];

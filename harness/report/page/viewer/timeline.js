@@ -3,7 +3,7 @@
 const MAX_DRAWN_EVENTS = 1500;
 const STOPPED_CONDITIONS = ["down", "paused", "crashed"];
 const NODE_CONDITIONS = [...STOPPED_CONDITIONS, "stopping", "starting"];
-const ROLE_HUES = [210, 130, 40, 275, 180, 75, 315, 240, 20];
+const ROLE_HUES = [210, 130, 40, 275, 180, 75, 315, 240, 20, 0];
 
 /**
  * Return the horizontal extent of the time axis. The names of the lanes are to its left.
@@ -219,7 +219,8 @@ function mergeBands(periods) {
 function drawPeriods(drawing) {
   const { scene, labels, view, x, shapes } = drawing;
   const { periods, logs } = scene.run.data;
-  const roles = [...new Set(periods.map((period) => period.role).filter(Boolean))].sort();
+  const names = periods.map((period) => period.role).filter(Boolean);
+  const roles = [...new Set(["follower", "leader", ...names.sort()])];
   const shown = periods.filter((period) => !scene.foldedNodes.has(period.node));
   for (const period of mergeBands(shown)) {
     const { y } = findLane(drawing, period.node);

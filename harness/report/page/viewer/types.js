@@ -20,6 +20,7 @@
  * @property {{node: string, time: number, number: number, text: string}[]} logs
  * @property {Recording} recording
  * @property {Record<string, number[]>} histogram
+ * @property {Record<string, string>} tokens
  */
 
 /**
@@ -43,6 +44,7 @@
  * @property {number[]} ops
  * @property {Record<number, string>} op_names
  * @property {number[]} observations
+ * @property {{process: string, start: number, end: number, label: string}[]} client_periods
  * @property {Linearization[]} linearizations
  */
 

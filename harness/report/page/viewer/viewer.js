@@ -1,29 +1,42 @@
+const ADDRESS_DELAY = 100; // In milliseconds. Browsers limit how often the address may change.
+
 /** Holds the selection and the visible interval, and keeps all panels in step with them. */
 class Viewer {
+  addressTimer = 0;
+
   /** @param {Run} run */
   constructor(run) {
     this.run = run;
     this.headline = getElement("headline").textContent;
     this.scene = buildScene(run, parseAddress(run, location.hash));
-    this.view = chooseView(this.scene);
+    this.view = parseView(run, location.hash) ?? chooseView(this.scene);
+  }
+
+  /** Show what the address says, after the reader has changed it or gone back. */
+  readAddress() {
+    clearTimeout(this.addressTimer);
+    this.scene = buildScene(this.run, parseAddress(this.run, location.hash));
+    this.view = parseView(this.run, location.hash) ?? chooseView(this.scene);
+    this.render();
+  }
+
+  /** @param {"push" | "replace"} mode "push" lets the browser's Back button undo the change. */
+  writeAddress(mode) {
+    clearTimeout(this.addressTimer);
+    const address = formatAddress(this.scene, this.view);
+    if (mode === "push") history.pushState(null, "", address);
+    else history.replaceState(null, "", address);
   }
 
   /**
    * Change some settings, and save them in the address.
    *
    * @param {Partial<Settings>} changes
-   * @param {"push" | "replace"} mode "push" lets the browser's Back button undo the change.
+   * @param {"push" | "replace"} mode
    */
   update(changes, mode = "push") {
-    this.apply({ ...this.scene.settings, ...changes });
-    const address = formatAddress(this.run, this.scene.settings);
-    if (mode === "push") history.pushState(null, "", address);
-    else history.replaceState(null, "", address);
-  }
-
-  /** @param {Settings} settings */
-  apply(settings) {
     const old = this.scene;
+    const settings = { ...old.settings, ...changes };
     this.scene = buildScene(this.run, settings);
     const { scale, selected } = this.scene;
     /** @type {(keyof Settings)[]} */
@@ -34,6 +47,7 @@ class Viewer {
       this.view = scale.placeView(selected.time, old.scale.measure(this.view), 0.6);
     }
     this.render();
+    this.writeAddress(mode);
   }
 
   isSelectionVisible() {
@@ -118,12 +132,19 @@ class Viewer {
   /** @param {Span} view */
   setView(view) {
     this.view = view;
-    drawTimeline(getElement("lanes"), this.scene, view);
-    drawOverview(getElement("overview"), this.run, view);
+    this.drawView();
+    clearTimeout(this.addressTimer);
+    this.addressTimer = setTimeout(() => this.writeAddress("replace"), ADDRESS_DELAY);
+  }
+
+  drawView() {
+    drawTimeline(getElement("lanes"), this.scene, this.view);
+    drawOverview(getElement("overview"), this.run, this.view);
   }
 
   render() {
     const { scene } = this;
+    const focused = document.activeElement;
     showSettings(scene);
     getElement("headline").textContent =
       scene.settings.anomaly > 1 && scene.settings.tab === "timeline"
@@ -131,13 +152,22 @@ class Viewer {
         : this.headline;
     if (scene.settings.tab !== "timeline") return;
     const details = getElement("details");
+    const focusedPanel = focused?.closest("#list") ?? details;
     const wasOpen = Boolean(details.querySelector("details[open]"));
     showDetails(details, scene);
     details.querySelector("details")?.toggleAttribute("open", wasOpen);
     showStates(getElement("states"), scene);
-    this.setView(this.view);
+    this.drawView();
     scrollToSelectedLane(getElement("lanes"));
     showList(getElement("list"), scene, selectListedEvents(scene));
+    // A link or a button that led here may have been removed or hidden.
+    if (
+      focused instanceof HTMLElement &&
+      focused !== document.body &&
+      !focused.getClientRects().length
+    ) {
+      /** @type {HTMLElement} */ (focusedPanel).focus();
+    }
   }
 }
 
@@ -182,7 +212,7 @@ function showSettings({ settings, selected, followed, foldedNodes }) {
 }
 
 function startViewer() {
-  const run = new Run(JSON.parse(getElement("run-data").textContent ?? ""));
+  const run = new Run(nameTokens(JSON.parse(getElement("run-data").textContent ?? "")));
   const viewer = new Viewer(run);
   document.body.classList.add("scripted");
   for (const node of run.nodes) getElement("node-filter").append(new Option(node, node));
@@ -190,7 +220,7 @@ function startViewer() {
   getElement("all-messages").hidden = !run.steps.length;
   handleControls(viewer);
   handlePointer(viewer);
-  addEventListener("hashchange", () => viewer.apply(parseAddress(run, location.hash)));
+  addEventListener("hashchange", () => viewer.readAddress());
   addEventListener("resize", () => viewer.render());
   viewer.render();
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from datetime import UTC, datetime
 from html.parser import HTMLParser
 from pathlib import Path
@@ -108,7 +109,7 @@ def test_cause_of_an_accepted_failure_is_not_folded(tmp_path: Path) -> None:
 
 
 def list_images(page: str) -> list[str]:
-    return [link for link in TableRowParser(page).links if link.endswith((".svg", ".png"))]
+    return re.findall(r'<img [^>]*src="([^"]*)"', page)
 
 
 def test_each_failure_has_one_graph_and_its_cause(tmp_path: Path) -> None:
@@ -201,7 +202,7 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
     (tmp_path / "file.txt").write_text("")
     _, *rows = read_table(tmp_path, "runs").rows
     assert len(rows) == 6 and all("unfinished" in row for row in rows)
-    assert any("deep/results.json: Expected `str`, got `object`" in row for row in rows)
+    assert any("deep/results.json: Expected str, got object" in row for row in rows)
     assert sum("results.json" not in row for row in rows) == 1  # The run that is still in progress.
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +21,9 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import CLIENT_DIED, INFO, NEMESIS, WATCH, Op
-from weaklink.harness.recording.builder import MAX_RECORDING_BYTES
+from weaklink.harness.recording.builder import MAX_RECORDING_BYTES, save_recording
 from weaklink.harness.recording.message_log import MessageLogWriter
-from weaklink.harness.recording.recording import MessageOutcome
+from weaklink.harness.recording.recording import MessageOutcome, Recording, StateRecord
 from weaklink.harness.report.page import page_data
 from weaklink.harness.report.page.anomaly_panel import choose_linearization_points
 from weaklink.harness.report.page.run_page import link_shrunk_run
@@ -237,3 +238,47 @@ def test_proof_lists_the_cycle_or_else_the_operations(tmp_path: Path) -> None:
     page = write_page(tmp_path, history, anomaly)
     assert "The operations involved" in page.read_text()
     assert set(read_page_data(page).anomalies[0].ops) >= set(anomaly.proof.ops)
+
+
+@pytest.mark.parametrize(("key_count", "remark"), [(5, ""), (7, "2 more keys on which")])
+def test_page_accounts_for_keys_that_have_no_proof(
+    key_count: int, remark: str, tmp_path: Path
+) -> None:
+    builder = AnomalyBuilder()
+    for key in range(key_count):
+        builder.add_op(0, "write", 1, (4 * key + 1) * MS, (4 * key + 2) * MS, key=key)
+        builder.add_op(0, "read", None, (4 * key + 3) * MS, (4 * key + 4) * MS, result=2, key=key)
+    history = builder.build_history()
+    text = write_page(tmp_path, history, check(history, "register")).read_text()
+    expected = f"No proof is shown for {remark} <code>linearizable</code> fails: 5, 6."
+    assert f'id="unexplained" class="soft">{expected if remark else ""}<' in text
+
+
+def test_backticks_of_a_message_become_code_and_its_markup_stays_text(tmp_path: Path) -> None:
+    result = CheckResult(Verdict.INVALID, "set `<b>` to 1, or ` to 2")
+    text = write_page(tmp_path, make_stale_read(), result).read_text()
+    assert "set <code>&lt;b&gt;</code> to 1, or ` to 2" in text
+
+
+def test_recorded_roles_prevail_over_reports_only_within_the_recording(tmp_path: Path) -> None:
+    reports = [(0, "follower", 1), (31, "leader", 2), (80, "follower", 3)]
+    history = History(
+        [
+            Op(index=i, time=time, process=WATCH, type=INFO, f="role", value=value, node="n1")
+            for i, (time, *value) in enumerate(reports)
+        ]
+    )
+    recorded = [(10, "follower"), (20, "candidate"), (30, "leader"), (40, "candidate"), (70, "x")]
+    states = tuple(StateRecord(time, "n1", {"role": role}) for time, role in recorded)
+    save_recording(tmp_path, Recording(("n1",), ((10, 50),), states=states))
+    periods = read_page_data(write_page(tmp_path, history)).periods
+    changes = [next(group) for _, group in groupby(periods, lambda p: (p.role, p.epoch))]
+    assert [(period.start, period.role, period.epoch) for period in changes] == [
+        (0, "follower", 1),
+        (20, "candidate", 0),
+        (30, "leader", 0),
+        (31, "leader", 2),
+        (40, "candidate", 0),
+        (51, "leader", 2),
+        (80, "follower", 3),
+    ]
