@@ -164,7 +164,7 @@ def read_mode() -> str:
 
 
 class NativeBuildHook(BuildHookInterface):
-    """Builds the binaries, and adds them to the wheel or to the source tree."""
+    """Adds the binaries to the wheel or to the source tree, and a few pages to the wheel."""
 
     def dependencies(self) -> list[str]:
         """Require Cython, and a compiler from PyPI, which is large, if this machine has none."""
@@ -177,6 +177,9 @@ class NativeBuildHook(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Build the binaries. `version` is "standard" for a wheel, or "editable"."""
         self._scratch = tempfile.TemporaryDirectory(prefix="weaklink-build-")
+        if version != "editable":
+            for page in runpy.run_path(str(ROOT / "harness/base/manual.py"))["PAGES_OUTSIDE_DOCS"]:
+                build_data["force_include"][page] = f"weaklink/{page}"
         binaries = [] if read_mode() == "no" else list_binaries()
         if version == "editable":
             binaries = [binary for binary in binaries if not _is_up_to_date(binary)]

@@ -20,13 +20,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.support.manual import read_section
 from tests.support.paths import TREES, list_tracked_files
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.maelstrom_plan import MaelstromFlags, plan_from_flags
 from weaklink.harness.build.plan_builder import find_plan_errors
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
+from weaklink.harness.machine.manual_copy import copy_manual
 from weaklink.harness.plan.overrides import PlanOverrides
 
 ROOT = Path(__file__).parents[1]
@@ -36,12 +36,6 @@ APPS = ROOT / "apps"  # These tests also pass if it has been removed.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-TUTORIALS = {  # Page -> heading of its tutorial.
-    "getting-started.md": "Getting started",
-    "guided-tour.md": "A guided tour of Raft, ZooKeeper and CRAQ",
-    "test-your-store.md": "Test your key-value store",
-    "adapters.md": "Add a database adapter",
-}
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
 # Commands whose output depends on the machine.
@@ -143,14 +137,19 @@ def matches_command(pattern: str, command: DocumentedCommand) -> bool:
 
 @pytest.fixture
 def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Change to a temporary directory that resembles a reader's checkout, except for plans/."""
-    (tmp_path / "docs").symlink_to(ROOT / "docs")
-    for tree in TREES[1:]:
-        (tmp_path / tree.name).symlink_to(tree)
+    """Change to an empty directory with the virtual environment."""
     (tmp_path / ".venv").symlink_to(sys.prefix)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", f".venv/bin:{os.environ['PATH']}")
     return tmp_path
+
+
+@pytest.fixture(scope="module")
+def manual(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a copy of the manual, as `weaklink docs` makes it."""
+    directory = tmp_path_factory.mktemp("manual")
+    copy_manual(directory)
+    return directory
 
 
 def save_examples(page: Path, directory: Path) -> None:
@@ -162,8 +161,10 @@ def save_examples(page: Path, directory: Path) -> None:
 
 
 @pytest.mark.parametrize("command", [to_marked_param(command) for command in COMMANDS])
-def test_documented_command_runs(command: DocumentedCommand, docs_workdir: Path) -> None:
-    shutil.copytree(ROOT / "plans", docs_workdir / "plans")
+def test_documented_command_runs(
+    command: DocumentedCommand, docs_workdir: Path, manual: Path
+) -> None:
+    shutil.copytree(manual, docs_workdir, dirs_exist_ok=True)
     save_examples(command.page, docs_workdir)
     for pattern, setup_command in SETUP_COMMANDS.items():
         if matches_command(pattern, command):
@@ -186,10 +187,12 @@ def normalize_output(text: str) -> str:
 
 @pytest.mark.parametrize("command", COMMANDS, ids=command_id)
 def test_documented_command_has_valid_arguments(
-    command: DocumentedCommand, docs_workdir: Path, monkeypatch: pytest.MonkeyPatch
+    command: DocumentedCommand, docs_workdir: Path, manual: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    for name in ("docs", *(tree.name for tree in TREES[1:])):
+        (docs_workdir / name).symlink_to(manual / name)
     if "plans" in command.line:  # The copy takes longer than the rest of this test.
-        shutil.copytree(ROOT / "plans", docs_workdir / "plans")
+        shutil.copytree(manual / "plans", docs_workdir / "plans")
     save_examples(command.page, docs_workdir)
     argv = shlex.split(re.split(" [<>] ", command.line)[0])
     if argv[0] == "make":
@@ -258,12 +261,6 @@ def test_listings_equal_their_files() -> None:
     assert listings
     for path, text in listings:
         assert text == (ROOT / path).read_text(), path
-
-
-def test_every_tutorial_says_whether_it_needs_a_clone() -> None:
-    for page, title in TUTORIALS.items():
-        introduction = read_section(page, title).partition("\n##")[0]
-        assert "need a clone of the repository" in introduction, page
 
 
 def is_in_removed_package(path: Path) -> bool:

@@ -48,6 +48,7 @@ from weaklink.apps.services.stubs.options import (
 from weaklink.apps.services.stubs.system import StubSystem
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -242,7 +243,7 @@ class ComposeSystem(ServiceGroup, SupportsContainers, SupportsDriverCheck):
         if plan.driver.is_simulated:
             message = (
                 "containers cannot be simulated: use `driver: live`, or write a plan for the "
-                "simulator (see apps/docs/how-to/compose.md#simulate-the-project)"
+                f"simulator (see {locate_page('apps/docs/how-to/compose.md#simulate-the-project')})"
             )
             yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
         elif plan.hosts != "local":

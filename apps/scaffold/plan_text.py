@@ -20,6 +20,7 @@ _HEADER = f"""\
 # Fill in each {BLANK} in this plan, and then:
 #   weaklink run {{path}} --smoke   # sends each request once, and shows the responses
 #   weaklink run {{path}}           # runs the test with faults
+# Other comments name pages of the manual. To get a copy, run `weaklink docs`.
 """
 _COMMAND_HELP = """\
 # {client} is the port to listen on, {address} the address, and {data} a directory that

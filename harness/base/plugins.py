@@ -16,7 +16,7 @@ from weaklink.harness.base.project_imports import resolve_module_name
 # In a checkout, these subpackages look like top-level packages.
 SUBPACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
 SEEDED_BUGS_PACKAGE = "bench.bugs"
-# Wheels omit this directory. Code archives for remote hosts have it at the same relative path.
+# A checkout, a wheel and the code archive for remote hosts have it at the same relative path.
 SEEDED_BUGS_DIR = Path(__file__).resolve().parents[2] / "bench" / "bugs"
 
 T = TypeVar("T")
@@ -47,18 +47,9 @@ def import_seeded_bugs(module_name: str) -> Any:
 
     The package is loaded by its path. Adding the checkout to `sys.path` instead would expose names
     such as `tests` and `checker` to the system under test.
-
-    Raises:
-        UserError: If Weaklink was not installed from a checkout.
     """
-    init_file = SEEDED_BUGS_DIR / "__init__.py"
-    if not init_file.is_file():
-        raise UserError(
-            "seeded bugs require a source checkout of Weaklink (pip install -e CHECKOUT)",
-            code=ErrorCode.IMPORT_FAILED,
-        )
     if SEEDED_BUGS_PACKAGE not in sys.modules:
-        spec = spec_from_file_location(SEEDED_BUGS_PACKAGE, init_file)
+        spec = spec_from_file_location(SEEDED_BUGS_PACKAGE, SEEDED_BUGS_DIR / "__init__.py")
         assert spec is not None and spec.loader is not None
         sys.modules[SEEDED_BUGS_PACKAGE] = package = module_from_spec(spec)
         spec.loader.exec_module(package)

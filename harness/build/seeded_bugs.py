@@ -1,6 +1,6 @@
 """Look up the seeded bugs that the `bug` option of a bundled system or workload selects.
 
-The bugs are defined in bench/bugs, so they exist only in a checkout of the project.
+The bugs are defined in bench/bugs, which is imported only if a plan names one.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import cast
 
-from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.base.plugins import import_seeded_bugs
 from weaklink.harness.interfaces.workload import SeededVariant, Workload
@@ -17,12 +17,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 
 def system_bugs(name: str) -> Mapping[str, SeededVariant]:
-    """Return the deliberate bugs that can be enabled in the system `name`, by bug name.
-
-    Raises:
-        OptionError: If the bugs are unavailable, because Weaklink is not running from a source
-            checkout.
-    """
+    """Return the deliberate bugs that can be enabled in the system `name`, by bug name."""
     from weaklink.systems import SEEDED_BUG_MODULES
 
     return _load_bugs(SEEDED_BUG_MODULES.get(name, ()))
@@ -37,13 +32,21 @@ def workload_bugs(name: str = "") -> Mapping[str, SeededVariant]:
     )
 
 
+def list_bugs_by_owner() -> dict[str, Mapping[str, SeededVariant]]:
+    """Return the seeded bugs of each bundled system, and those of the workloads."""
+    from weaklink.systems import SEEDED_BUG_MODULES
+
+    bugs = {f"system {name}": system_bugs(name) for name in SEEDED_BUG_MODULES}
+    return {**bugs, "workloads of zookeeper": workload_bugs()}
+
+
 def bugs_in_plan(plan: Plan) -> dict[str, SeededVariant]:
     """Return the seeded bugs that a plan selects. Names that cannot be looked up are omitted."""
     selected: dict[str, SeededVariant] = {}
     for component, lookup in ((plan.system, system_bugs), (plan.workload, workload_bugs)):
         if "bug" in component.options:
             name = str(component.options["bug"])
-            with suppress(UserError, KeyError):
+            with suppress(KeyError):
                 selected[name] = lookup(component.name)[name]
     return selected
 
@@ -93,11 +96,8 @@ def _applicable_bugs(
 
 def _load_bugs(modules: Iterable[str]) -> dict[str, SeededVariant]:
     """Import these modules of seeded bugs, and return all their bugs by name."""
-    try:
-        return {
-            name: variant
-            for module in modules
-            for name, variant in import_seeded_bugs(module).VARIANTS.items()
-        }
-    except UserError as error:
-        raise OptionError(("bug",), str(error), OptionCode.UNSUPPORTED) from error
+    return {
+        name: variant
+        for module in modules
+        for name, variant in import_seeded_bugs(module).VARIANTS.items()
+    }

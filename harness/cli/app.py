@@ -22,6 +22,7 @@ COMMANDS = ExtensionPoint[click.Command](
         "accept": "weaklink.harness.cli.definitions.searching:accept",
         "chaos": "weaklink.harness.cli.definitions.searching:chaos",
         "check": "weaklink.harness.cli.definitions.inspecting:check",
+        "docs": "weaklink.harness.cli.definitions.setting_up:docs",
         "doctor": "weaklink.harness.cli.definitions.setting_up:doctor",
         "export": "weaklink.harness.cli.definitions.inspecting:export",
         "fuzz": "weaklink.harness.cli.definitions.searching:fuzz",
@@ -63,4 +64,5 @@ def app() -> None:
       weaklink list             See the named test plans.
       weaklink run demo-craq    Run one, and check its history.
       weaklink report --open    Open the report, with a graph of each anomaly.
+      weaklink docs             Get a copy of the manual and its examples.
     """  # noqa: D301 (Click does not wrap a paragraph that follows a backspace.)

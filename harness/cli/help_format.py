@@ -21,7 +21,7 @@ class HelpSection(NamedTuple):
 
 
 _SECTIONS = (
-    HelpSection("Run named plans", ("list", "run", "replay", "pack", "validate", "schema")),
+    HelpSection("Run named plans", ("list", "run", "replay", "pack", "validate", "schema", "docs")),
     HelpSection(
         "Search for bugs every night",
         ("chaos", "fuzz", "shrink", "verify", "accept", "export", "merge", "github"),

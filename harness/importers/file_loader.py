@@ -20,6 +20,7 @@ from msgspec.structs import astuple
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import HistoryError, SourceLocation, UserError, suggest_spelling
 from weaklink.harness.base.gc_paused import gc_paused
+from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history.history import (
     History,
@@ -268,7 +269,7 @@ def detect_format(data: bytes, source: str) -> str:
     if _SPANS_FILE_START.match(data):
         raise HistoryError(
             f"{source}:1: OpenTelemetry spans are not supported. Convert them to CSV or JSON, "
-            "with one row for each operation; see docs/check-a-history.md",
+            f"with one row for each operation; see {locate_page('docs/check-a-history.md')}",
             path=source,
             line=1,
         )

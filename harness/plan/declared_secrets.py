@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.plan.dump import dump_plan, stable_field_path
 from weaklink.harness.plan.env_files import find_file_secrets
@@ -45,7 +46,7 @@ def _find_problem(value: str, saved_field: str | None, saved_plan: str) -> str:
     if saved_field:
         return (
             f"`{saved_field}` is saved with the run. Use it only where a plan may use a secret "
-            "(see docs/plans.md#secrets)"
+            f"(see {locate_page('docs/plans.md#secrets')})"
         )
     lines = [line for line in map(str.strip, value.splitlines()) if is_redactable(line)]
     if not lines:

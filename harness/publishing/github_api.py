@@ -15,6 +15,7 @@ import httpx
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
+from weaklink.harness.base.manual import locate_page
 
 RETRY_DELAYS_S = (1, 4, 16)
 RATE_LIMIT_DELAY_S = 60  # If GitHub does not say how long to wait.
@@ -31,7 +32,7 @@ class GitHubClient:
         for name in ("GITHUB_REPOSITORY", "GITHUB_TOKEN"):
             if not os.environ.get(name):
                 message = f"--upload-images and --issues need the environment variable {name}"
-                raise UserError(f"{message}: see docs/nightly.md")
+                raise UserError(f"{message}: see {locate_page('docs/nightly.md')}")
         api_url = os.environ.get("GITHUB_API_URL", "https://api.github.com")
         self._http = httpx.Client(
             base_url=f"{api_url}/repos/{os.environ['GITHUB_REPOSITORY']}/",

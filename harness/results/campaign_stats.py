@@ -26,6 +26,7 @@ from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.migration import (
@@ -400,7 +401,7 @@ def describe_skipped_runs(results_dir: Path) -> str:
     age = "an older" if max(versions) < OLDEST_FORMAT else "another"
     return (
         f"skipped {pluralize(len(versions), 'run')} in {results_dir} that {age} version of "
-        "Weaklink saved (see docs/generated/codes.md#results-from-other-versions)"
+        f"Weaklink saved (see {locate_page('docs/generated/codes.md#results-from-other-versions')})"
     )
 
 

@@ -93,7 +93,7 @@ class CraqOptions(Options):
         catch_up_entries: The maximum number of log entries in a message to a spare or a new head.
         join_lag: The number of entries by which a spare may be behind when it joins a chain.
         migration_chunk: The maximum number of keys and client records in a message of a shard move.
-        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        bug: The name of a seeded bug to enable. `weaklink list --bugs` describes them.
     """
 
     chains: Annotated[int, Meta(ge=1, le=NUM_SLOTS)] = 1

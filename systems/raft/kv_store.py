@@ -112,7 +112,7 @@ class RaftOptions(RaftLimits):
             snapshots.
         keep_log: Keep compacted entries in a node's state dump.
         spares: The number of nodes, counted from the last, that are not members until added.
-        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        bug: The name of a seeded bug to enable. `weaklink list --bugs` describes them.
         read_mode: With `index`, the leader confirms its leadership for each read. With `lease`, it
             answers immediately while its lease is valid.
         drift: The maximum relative difference between the rates of two clocks that leases tolerate.

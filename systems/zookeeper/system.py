@@ -127,7 +127,7 @@ class ZooKeeperOptions(ZooKeeperLimits):
             snapshots.
         keep_log: Keep compacted entries in a node's state dump.
         spares: The number of nodes, counted from the last, that are not members until added.
-        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        bug: The name of a seeded bug to enable. `weaklink list --bugs` describes them.
         session_timeout: The time after which the session of a silent client expires.
         tree_limit: The maximum size of a server's tree, in bytes.
     """

@@ -12,7 +12,7 @@ class RecipeOptions(WorkloadOptions):
 
     Attributes:
         session: The timeout of the clients' sessions.
-        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        bug: The name of a seeded bug to enable. `weaklink list --bugs` describes them.
     """
 
     session: Period = 6 * SECOND

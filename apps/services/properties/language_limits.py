@@ -16,11 +16,12 @@ from weaklink.apps.services.op_templates import (
     OperationTemplate,
     find_strings,
 )
+from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 
 PYTHON_HINT = (
     "for sums, deleted records and anything else that YAML cannot state, write the check in "
-    "Python: see apps/docs/how-to/python-properties.md"
+    f"Python: see {locate_page('apps/docs/how-to/python-properties.md')}"
 )
 _BRACED = re.compile(r"(?<![{$])\{([\w\s.()\[\]+*/%|=-]+)\}")
 # A function call or a number, as in `sum(` or `2 * `.

@@ -11,7 +11,7 @@ from weaklink.checker.interface import Verdict
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.log import is_verbose
 from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
-from weaklink.harness.build import plan_loader
+from weaklink.harness.build import plan_loader, seeded_bugs
 from weaklink.harness.build.describe.component_names import list_component_names
 from weaklink.harness.cli.layout import TEXT_WIDTH, format_rows
 from weaklink.harness.cli.terminal import echo
@@ -61,6 +61,20 @@ def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
         return
     echo("\n".join(lines))
     echo(_OVERVIEW_FOOTER if is_overview else _DETAILS_FOOTER)
+
+
+def list_seeded_bugs(words: Sequence[str]) -> None:
+    """Print the seeded bugs whose system, name, kind and description match all these words."""
+    lines = []
+    for owner, bugs in seeded_bugs.list_bugs_by_owner().items():
+        rows = {
+            name: [f"{bug.description} ({bug.kind})"]
+            for name, bug in sorted(bugs.items())
+            if _matches(f"{owner} {name} {bug.kind} {bug.description}", words)
+        }
+        if rows:
+            lines += [f"seeded bugs in the {owner}:", *(f"  {row}" for row in format_rows(rows))]
+    echo("\n".join(lines) or f"No seeded bug matches {' '.join(words)!r}.")
 
 
 def _wrap_names(names: Sequence[str], heading: str = "") -> list[str]:

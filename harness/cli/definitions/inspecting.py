@@ -326,7 +326,10 @@ def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
     metavar="DIRECTORY",
     help="List the plans in this directory. Default: ./plans and the bundled plans.",
 )
-def list_command(words: tuple[str, ...], plans: Path | None) -> int:
+@click.option(
+    "--bugs", is_flag=True, help="List the seeded bugs instead, which the option `bug` enables."
+)
+def list_command(words: tuple[str, ...], plans: Path | None, bugs: bool) -> int:
     """List the plans, systems, workloads, faults, checkers and models.
 
     Without words, list only the names of plans, systems, workloads and faults. With words or -v,
@@ -334,5 +337,8 @@ def list_command(words: tuple[str, ...], plans: Path | None) -> int:
     """
     from weaklink.harness.cli.commands import list_plans
 
-    list_plans.list_all(plans, words)
+    if bugs:
+        list_plans.list_seeded_bugs(words)
+    else:
+        list_plans.list_all(plans, words)
     return 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import click
 
 from weaklink.harness.cli.definitions.shared import (
@@ -51,6 +53,29 @@ def schema() -> int:
     from weaklink.harness.cli.terminal import echo
 
     echo(format_plan_schema())
+    return 0
+
+
+@define_command("weaklink docs", "weaklink docs manual")
+@argument(
+    "directory",
+    type=Path,
+    default="weaklink-docs",
+    metavar="[DIRECTORY]",
+    help="A new or empty directory. Default: weaklink-docs.",
+)
+def docs(directory: Path) -> int:
+    """Copy the manual, its examples and the bundled plans.
+
+    Run the manual's commands in the new directory, because they name files such as
+    docs/examples/kvd.yaml.
+    """
+    from weaklink.harness.cli.terminal import echo
+    from weaklink.harness.machine.manual_copy import copy_manual
+
+    copy_manual(directory)
+    echo(f"Copied the manual. Start with {directory / 'README.md'}")
+    echo(f"Run its commands in the directory {directory}")
     return 0
 
 

@@ -15,6 +15,7 @@ from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.install_hints import require_ssh_libraries
 from weaklink.harness.base.log import redacting
+from weaklink.harness.base.manual import locate_page
 from weaklink.harness.build import components, plan_loader
 from weaklink.harness.build.packages import RunPackages
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
@@ -48,7 +49,7 @@ from weaklink.systems import get_system_traits
 MAX_NODES = 9
 REQUEST_TIMEOUT = "3s"  # Interactive use allows a longer wait than a test.
 USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
-    "program": "PLAN.yaml (see docs/test-your-store.md)",
+    "program": f"PLAN.yaml (see {locate_page('docs/test-your-store.md')})",
     "maelstrom": "maelstrom --set system.bin=./node",
 }
 

@@ -21,6 +21,7 @@ from weaklink.harness.base.install_hints import (
     conda_install_command,
     pip_install_command,
 )
+from weaklink.harness.base.manual import locate_page
 
 ProbeResults = Mapping[str, Sequence[str]]  # By probe name: "yes" or "no", and a detail.
 
@@ -73,7 +74,7 @@ def _pip_package(name: str, package: str) -> Prerequisite:
 
 ROOT = Prerequisite("root", REMOTE_ROOT_HINT)
 NON_ROOT = Prerequisite("non-root", NON_ROOT_HINT)
-NAMESPACE_HINT = "see docs/hosts.md for how to enable namespaces, with or without root"
+NAMESPACE_HINT = f"see {locate_page('docs/hosts.md')} to enable namespaces, with or without root"
 IP = _apt_package("ip", "iproute2")
 NFT = _apt_package("nft", "nftables")
 SHIMS = _apt_package("shims", "gcc", "libc6-dev")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -48,13 +49,20 @@ def describe_seeded_bugs(
             continue
         lines.append(f"seeded bug: {name} ({variant.description})")
         if outcomes and not _is_detected(variant, outcomes):
-            search_command = f"python -m bench.bugs {plan.system.name} {name}"
             liveness_note = "; the bug affects only liveness" if variant.kind == LIVENESS else ""
             lines.append(
                 f"not detected with seed {plan.seed}{liveness_note}; "
-                f"search for it with: {search_command}"
+                f"search for it with: {_format_search_command(plan, name)}"
             )
     return tuple(lines)
+
+
+def _format_search_command(plan: Plan, bug: str) -> str:
+    """Return a command that searches for a seeded bug. A workload's bug needs its own plan."""
+    if plan.workload.options.get("bug") == bug:
+        base_plan = shlex.quote(str(plan.path or plan.name))
+        return f"weaklink fuzz {base_plan} --set workload.bug={bug}"
+    return f"weaklink fuzz {plan.system.name} --set system.bug={bug}"
 
 
 def _is_detected(variant: SeededVariant, outcomes: Mapping[str, CheckOutcome]) -> bool:

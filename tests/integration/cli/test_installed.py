@@ -18,9 +18,9 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build import seeded_bugs
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.check.recheck import build_recheck_checkers
-from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.live.platforms.ssh.code_archive import build_agent_archives
 from weaklink.harness.history.history import History
+from weaklink.harness.machine.manual_copy import copy_manual
 from weaklink.harness.plan.lookup import find_bundled_plan, find_plan_files
 
 
@@ -67,30 +67,7 @@ def test_test_suite_refuses_to_run_against_an_installed_copy(tmp_path: Path) -> 
     )
 
 
-@pytest.fixture
-def without_checkout(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Simulate an installation from a wheel, which does not include bench/."""
-    monkeypatch.setattr("weaklink.harness.base.plugins.SEEDED_BUGS_DIR", tmp_path / "missing")
-
-
-@pytest.mark.usefixtures("without_checkout")
-@pytest.mark.parametrize(
-    "args",
-    [
-        ["validate", "demo-craq", "--set", "system.bug=any"],
-        ["validate", "lock-simple", "--set", "workload.bug=any"],
-    ],
-)
-def test_seeded_bugs_require_a_checkout(
-    args: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main(args) == 254
-    stderr = capsys.readouterr().err
-    assert "require a source checkout of Weaklink" in stderr and stderr.count("\n") == 1
-
-
-@pytest.mark.usefixtures("without_checkout")
-def test_saved_run_with_seeded_bug_is_checked_without_a_checkout() -> None:
+def test_saved_run_with_unknown_seeded_bug_is_checked() -> None:
     plan = load_plan(ROOT / "plans/demo/demo-craq.yaml")
     plan = replace(plan, system=replace(plan.system, options={"bug": "any"}))
     assert "linearizable" in build_recheck_checkers(plan, History([]))
@@ -172,8 +149,15 @@ def test_wheel_works_in_project_with_clashing_package_names(native: str, tmp_pat
     run_python("check_history.py", history)
     run_python(*weaklink, "run", "mine.yaml", "craq.yaml", "--driver", "live")
     run_python("-m", "pytest", "-q", "test_mine.py")
-    seeded_bug = ("validate", "demo-craq", "--set", "system.bug=any")
-    assert "source checkout of Weaklink" in run_python(*weaklink, *seeded_bug, code=254)
+    run_python(*weaklink, "run", "craq.yaml", "--set", "system.bug=ack-early", code=1)
+    run_python(*weaklink, "validate", "lock-simple", "--set", "workload.bug=no-fencing-token")
+    run_python(*weaklink, "docs", "manual")
+    copy_manual(tmp_path / "manual")  # The documented commands are tested in such a copy.
+    assert list_files(project / "manual") == list_files(tmp_path / "manual")
+
+
+def list_files(directory: Path) -> set[Path]:
+    return {path.relative_to(directory) for path in directory.rglob("*") if path.is_file()}
 
 
 def test_code_archive_for_remote_hosts_includes_seeded_bugs(tmp_path: Path) -> None:

@@ -106,6 +106,9 @@ def test_installation_runs_demo(
     clean.install(request.getfixturevalue(distribution), WEAKLINK_NATIVE="must")
     assert clean.find_native_features() == set(NATIVE_FEATURES)
     clean.weaklink(*DEMO)
+    clean.weaklink("docs", "manual")
+    assert os.access(clean.directory / "manual/docs/examples/maelstrom/echo.py", os.X_OK)
+    assert "ack-early" in clean.weaklink("list", "--bugs", "craq").stdout
     (changes,) = clean.directory.glob(f"venv/lib/*/site-packages/weaklink/{KERNEL_DIRECTORY}")
     subprocess.run(["diff", "--recursive", ROOT / KERNEL_DIRECTORY, changes], check=True)
 

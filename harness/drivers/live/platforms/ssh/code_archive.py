@@ -33,7 +33,7 @@ AGENT_PARTS = (
     "systems/",
 )
 TEMPLATES_PREFIX = f"{PROJECT_PACKAGE}/harness/report/templates/"
-# In a checkout, an optional package has these directories next to its code.
+# These are next to the code of Weaklink or of an optional package, but no run needs them.
 DEVELOPMENT_DIRECTORIES = ("bench", "docs", "tests")
 # These are specific to a Python version and a platform.
 COMPILED_PACKAGES = ("msgspec", "uvloop")
@@ -101,9 +101,8 @@ def _project_files() -> list[tuple[str, Path]]:
     seeded_bugs = [
         (f"{PROJECT_PACKAGE}/bench/bugs/{path.name}", path) for path in SEEDED_BUGS_DIR.glob("*.py")
     ]
-    skipped = {
-        package / name for package in _PACKAGE_DIR.iterdir() for name in DEVELOPMENT_DIRECTORIES
-    }
+    packages = [_PACKAGE_DIR, *_PACKAGE_DIR.iterdir()]
+    skipped = {package / name for package in packages for name in DEVELOPMENT_DIRECTORIES}
     files = [
         (f"{PROJECT_PACKAGE}/{path.relative_to(_PACKAGE_DIR).as_posix()}", path)
         for path in _walk_files(_PACKAGE_DIR, skipped)

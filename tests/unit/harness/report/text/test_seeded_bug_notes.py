@@ -33,7 +33,7 @@ def test_undetected_bug_is_named_with_a_search_command() -> None:
         make_plan("spare-keeps-log"), make_results(Verdict.VALID)
     )
     assert bug_note.startswith("seeded bug: spare-keeps-log (a spare treats the log of")
-    search_command = "python -m bench.bugs craq spare-keeps-log"
+    search_command = "weaklink fuzz craq --set system.bug=spare-keeps-log"
     assert undetected_note == f"not detected with seed 3; search for it with: {search_command}"
 
 
@@ -42,7 +42,7 @@ def test_workload_bug_is_named() -> None:
         make_plan(workload_bug="no-fencing-token"), make_results(Verdict.VALID)
     )
     assert bug_note.startswith("seeded bug: no-fencing-token (")
-    assert undetected_note.endswith("python -m bench.bugs zookeeper no-fencing-token")
+    assert undetected_note.endswith("weaklink fuzz a-plan --set workload.bug=no-fencing-token")
 
 
 def test_detected_bug_has_no_search_command() -> None:
