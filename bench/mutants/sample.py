@@ -13,7 +13,6 @@ from random import Random
 import msgspec
 from msgspec import Struct
 
-from bench.mutants import trial
 from bench.mutants.operators import SourceEdit, apply_edit, list_edits
 from bench.mutants.trial import TrialRequest
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
@@ -59,7 +58,7 @@ def run_trial(checkout: Path, request: TrialRequest) -> subprocess.CompletedProc
     """Run `trial` in a new process, with the code and plans of `checkout`."""
     python = sys.executable if checkout == ROOT else checkout / ".venv/bin/python"
     return subprocess.run(
-        [python, "-P", trial.__file__],
+        [python, "-P", "bench/mutants/trial.py"],
         cwd=checkout,
         env=os.environ | FIXED_HASH_SEED_ENV,
         input=msgspec.json.encode(request),

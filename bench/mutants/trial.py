@@ -1,6 +1,6 @@
 """Fuzz one bundled system until a run fails, and print that run as JSON.
 
-The Python of any checkout can run this script, so that two versions of the search can be compared.
+Each checkout runs its own copy of this script, so that two versions of the search can be compared.
 It reads a `TrialRequest` from standard input. It prints nothing if no run fails.
 """
 
@@ -9,11 +9,10 @@ from __future__ import annotations
 import resource
 import sys
 import time
-from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from traceback import walk_tb
-from types import CodeType, ModuleType
+from types import CodeType
 
 import msgspec
 from msgspec import Struct
@@ -74,21 +73,14 @@ def _is_raised_in_system(error: Exception) -> bool:
     return any(module.startswith("weaklink.systems.") for module in modules)
 
 
-def _import_harness_module(name: str, *, earlier_name: str) -> ModuleType:
-    """Import a module of the harness, which had `earlier_name` in the runner at commit dc507644."""
-    if Path("harness", "runner", "run.py").exists():  # The working directory is the checkout.
-        return import_module(f"weaklink.harness.runner.{earlier_name}")
-    return import_module(f"weaklink.harness.{name}")
-
-
 def _search(request: TrialRequest) -> Detection | None:
+    # These import the system, whose source must be replaced first.
     from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+    from weaklink.harness.build.build import load_plan
+    from weaklink.harness.plan import lookup
+    from weaklink.harness.run.options import RunOptions
+    from weaklink.harness.run.run_plan import run_plan
     from weaklink.harness.search.random_plans import generate_plan, select_base_plans
-
-    load_plan = _import_harness_module("build.build", earlier_name="building.build").load_plan
-    lookup = _import_harness_module("plan.lookup", earlier_name="plans.plan_loader")
-    run_plan = _import_harness_module("run.run_plan", earlier_name="run").run_plan
-    options = _import_harness_module("run.options", earlier_name="run_options")
 
     seeds = range(request.seed, request.seed + request.max_runs)
     if request.fault_free_plan:
@@ -104,7 +96,7 @@ def _search(request: TrialRequest) -> Detection | None:
     for runs, plan in enumerate(plans, 1):
         system = replace(plan.system, options={**plan.system.options, **bug})
         try:
-            result = run_plan(replace(plan, system=system), options.RunOptions(findings_only=True))
+            result = run_plan(replace(plan, system=system), RunOptions(findings_only=True))
         except Exception as error:  # `fuzz` reports such a run as an error.
             if not _is_raised_in_system(error):
                 raise
