@@ -17,9 +17,11 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.file_names import VERIFY_DIRECTORY
+from weaklink.harness.base.options import OptionCode
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.overrides import PlanOverrides
@@ -65,6 +67,19 @@ MAX_EXCESS_INCONCLUSIVE = 5
 # that the system serves, so a broken build may pass it. A simulated one is also cut to the very
 # millisecond, so a slower build may pass it with every seed.
 ORIGINAL_PASSES = {DriverMode.SIM: 30, DriverMode.LIVE: 1, DriverMode.VM: 1}
+_SHELL_ERRORS = (126, 127)  # A command is not executable, or was not found.
+# Another commit would have these errors too, such as a version that cannot be installed.
+_MACHINE_ERRORS = (
+    ErrorCode.INSTALL_FAILED,
+    ErrorCode.BUILD_FAILED,
+    ErrorCode.NAMESPACES_UNAVAILABLE,
+    ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
+    ErrorCode.DISK_FAULTS_UNAVAILABLE,
+    ErrorCode.SSH_CONFIG_UNSUPPORTED,
+    ErrorCode.SSH_HOST_KEY_REJECTED,
+    ErrorCode.SSH_LOGIN_FAILED,
+    ErrorCode.SUDO_FAILED,
+)
 
 
 class FixVerdict(StrEnum):
@@ -73,6 +88,7 @@ class FixVerdict(StrEnum):
     FIXED = "fixed"
     STILL_FAILING = "still-failing"
     OTHER_FAILURE = "other-failure"
+    MACHINE_ERROR = "machine-error"
     NO_VERDICTS = "no-verdicts"
     TOO_FEW_RUNS = "too-few-runs"
 
@@ -179,8 +195,15 @@ def _find_original_run(run_dir: Path) -> Path:
 
 
 def run_build_command(command: str) -> int:
-    """Run the user's own command, with their environment and terminal, and return its status."""
-    return subprocess.call(command, shell=True)
+    """Run the user's own command, with their environment and terminal, and return its status.
+
+    Raises:
+        UserError: If the shell cannot find or execute it, which would be so for every commit.
+    """
+    status = subprocess.call(command, shell=True)
+    if status in _SHELL_ERRORS:
+        raise UserError(f"--build: the shell could not run the command (exit code {status})")
+    return status
 
 
 def verify_search(failure: SavedFailure, options: CampaignOptions) -> Search[VerifyResult]:
@@ -188,6 +211,7 @@ def verify_search(failure: SavedFailure, options: CampaignOptions) -> Search[Ver
 
     Raises:
         UnusableBuildError: If the plans cannot be built from the current code.
+        UserError: If they could be without the overrides, or a variable is not set.
     """
     overrides = replace(
         options.overrides,
@@ -206,8 +230,30 @@ def _load_plans(failure: SavedFailure, overrides: PlanOverrides) -> list[Plan]:
             load_built_plan(path, changes, warns=False).plan for path in paths if path.exists()
         ]
     except UserError as error:
-        raise UnusableBuildError(str(error)) from error
+        if _is_caused_by_build(error, paths[-1], overrides):
+            raise UnusableBuildError(str(error)) from error
+        raise
     return [replace(plan, expect=failure.expect) for plan in plans]
+
+
+def _is_caused_by_build(error: UserError, plan_file: Path, overrides: PlanOverrides) -> bool:
+    """Return whether a plan's error is not due to the command line or the environment."""
+    issues = error.issues if isinstance(error, PlanError) else ()
+    if any(issue.code == OptionCode.UNSET_VARIABLE for issue in issues):
+        return False
+    if not (overrides.set_options or overrides.accept_gaps):
+        return True
+    try:
+        load_built_plan(plan_file, ["test_count=1"], warns=False)
+    except UserError:
+        return True
+    return False
+
+
+def _is_machine_error(error: ErrorInfo) -> bool:
+    if error.code == ErrorCode.DEPENDENCY_MISSING:
+        return "program" not in error.fields  # A commit that does not build may lack its program.
+    return error.code in _MACHINE_ERRORS
 
 
 class _PlanTrial(Struct):
@@ -300,6 +346,8 @@ class _VerifySource(CaseSource[VerifyResult]):
             return FixVerdict.STILL_FAILING
         if result.exit_code == EXIT_FAILED and not result.accepted_reason:
             return FixVerdict.OTHER_FAILURE
+        if result.error and _is_machine_error(result.error):
+            return FixVerdict.MACHINE_ERROR
         trial = self._trial
         if trial and trial.inconclusive >= trial.passed + MAX_EXCESS_INCONCLUSIVE:
             return FixVerdict.NO_VERDICTS

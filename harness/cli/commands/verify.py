@@ -7,7 +7,13 @@ import shlex
 import sys
 
 from weaklink.harness.base.durations import format_duration
-from weaklink.harness.base.exit_codes import EXIT_CANNOT_TELL, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import (
+    EXIT_CANNOT_TELL,
+    EXIT_ERROR,
+    EXIT_FAILED,
+    EXIT_OK,
+    EXIT_UNKNOWN,
+)
 from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import STATUS_COLORS, format_block, format_fields
@@ -29,8 +35,17 @@ from weaklink.harness.search.verify import (
 )
 
 MANY_RUNS = 100  # If a fix needs more, the plan is worth shrinking for longer.
-_EXIT_CODES = {FixVerdict.FIXED: EXIT_OK, FixVerdict.STILL_FAILING: EXIT_FAILED}
-_LABELS = {EXIT_OK: "FIXED", EXIT_FAILED: "NOT FIXED", EXIT_CANNOT_TELL: "CANNOT TELL"}
+_EXIT_CODES = {
+    FixVerdict.FIXED: EXIT_OK,
+    FixVerdict.STILL_FAILING: EXIT_FAILED,
+    FixVerdict.MACHINE_ERROR: EXIT_ERROR,
+}
+_LABELS = {
+    EXIT_OK: "FIXED",
+    EXIT_FAILED: "NOT FIXED",
+    EXIT_CANNOT_TELL: "CANNOT TELL",
+    EXIT_ERROR: "ERROR",
+}
 
 
 def run_verify(name: str, build_command: str | None, options: CampaignOptions) -> int:
@@ -108,6 +123,8 @@ def _explain_result(
             return {"Before": f"failed in {failure.rate}", "Now": evidence}
         case FixVerdict.STILL_FAILING:
             return {"Reason": f"it occurred again after {pluralize(result.run_count, 'run')}"}
+        case FixVerdict.MACHINE_ERROR:
+            return {"Reason": "the run above has an error that any other build would have too"}
         case FixVerdict.OTHER_FAILURE:
             reason = "the run above has another failure, which may hide this one or share its cause"
         case FixVerdict.NO_VERDICTS:

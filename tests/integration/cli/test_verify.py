@@ -13,6 +13,8 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import (
     EXIT_CANNOT_TELL,
     EXIT_ERROR,
@@ -135,6 +137,8 @@ class FakeBuild:
             "accepted": replace(failed, accepted_reason="known"),
             "accepted other": replace(failed, results={}, signature="other", accepted_reason="x"),
         }
+        missing = InfrastructureError("no such version", code=ErrorCode.INSTALL_FAILED)
+        self._results["not installed"] = replace(self._results["error"], error=missing.info)
         self._script: Script = lambda plan, number: "passes"
         self.runs: list[Plan] = []
         monkeypatch.setattr(campaign, "run_catching_errors", self._run)
@@ -214,12 +218,40 @@ def test_edited_plan_loses_its_measured_rate(build: FakeBuild) -> None:
 
 def test_build_that_cannot_be_tested_is_skipped(build: FakeBuild) -> None:
     assert build.verify(always("passes"), "--build", "exit 1") == EXIT_CANNOT_TELL
-    assert build.verify(always("passes"), "--set", "system.name=gone:Store") == EXIT_CANNOT_TELL
+    build.shrunk.unlink()
+    plan_file = build.run_dir / "plan.yaml"
+    plan_file.write_text(plan_file.read_text().replace("name: toy", "name: gone:Store"))
+    for options in ([], ["--set", "system.timeout=1s"]):
+        assert build.verify(always("passes"), *options) == EXIT_CANNOT_TELL
     assert not build.runs
 
 
-def test_mistakes_of_the_user_abort_a_bisection(build: FakeBuild) -> None:
-    assert build.verify(always("passes"), "--set", "nemesis=[]") == EXIT_USAGE
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["--set", "nemesis=[]"],
+        ["--set", "system.timeout=soon"],
+        ["--set", "system.timeuot=1s"],
+        ["--set", "system.name=gone:Store"],
+        ["--set", "system.timeout=${WEAKLINK_TEST_UNSET}"],
+        ["--accept-gap", "no-such-gap"],
+        ["--max-time", "soon"],
+        ["--build", "no-such-command-for-weaklink"],
+        ["--no-such-option"],
+    ],
+)
+def test_mistake_on_the_command_line_aborts_a_bisection(
+    build: FakeBuild, options: list[str]
+) -> None:
+    assert build.verify(always("passes"), *options) == EXIT_USAGE
+
+
+def test_version_that_cannot_be_installed_aborts_a_bisection(build: FakeBuild) -> None:
+    assert build.verify(always("not installed")) == EXIT_ERROR
+    assert len(build.runs) == 1
+
+
+def test_missing_or_damaged_run_aborts_a_bisection(build: FakeBuild) -> None:
     assert main(["verify", "no-such-run"]) == EXIT_USAGE
     saved = json.loads((build.run_dir / RATE_FILE).read_text())
     for change in ({"plan": "../other.yaml"}, {"rate": {"failed": 3, "runs": 2}}):
