@@ -7,7 +7,7 @@ dumps together would be far larger than its operations.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec import convert, json, to_builtins
@@ -43,8 +43,9 @@ class SameStateChecker:
         rounds = [convert(event.value, RoundSummary) for event in events if event.f == ROUND_F]
         episodes = find_episodes(history)
         violations = [
-            _explain(history, event, difference, find_episode_at(episodes, event.time))
-            for event, difference in _select_differences(events)
+            _explain(history, event, find_episode_at(episodes, event.time))
+            for event in events
+            if event.f == DIFFERENCE_F
         ]
         violations.sort(key=lambda violation: violation.fields["request"] is None)
         data: dict[str, Any] = {
@@ -57,20 +58,6 @@ class SameStateChecker:
         data["statement"] = _summarize(data, violations)
         unknown_reason = _find_missing_evidence(rounds, has_episodes=bool(episodes))
         return result_from_violations(history, violations, data, unknown_reason)
-
-
-def _select_differences(events: Sequence[Op]) -> Iterator[tuple[Op, StateDifference]]:
-    """Yield each difference, unless it has no cause, and one that was found later explains it."""
-    recorded = [
-        (event, convert(event.value, StateDifference))
-        for event in events
-        if event.f == DIFFERENCE_F
-    ]
-    causes = {(difference.part, difference.cause) for _, difference in recorded}
-    for event, difference in recorded:
-        suspects = {(difference.part, kind) for kind in difference.request_kinds}
-        if difference.cause or causes.isdisjoint(suspects):
-            yield event, difference
 
 
 def _summarize(counts: Mapping[str, int], violations: Sequence[Violation]) -> str:
@@ -100,9 +87,8 @@ def _find_missing_evidence(rounds: list[RoundSummary], *, has_episodes: bool) ->
     return FindingCode.STATE_NOT_COMPARED.finding(message)
 
 
-def _explain(
-    history: History, event: Op, difference: StateDifference, episode: RecordedEpisode | None
-) -> Violation:
+def _explain(history: History, event: Op, episode: RecordedEpisode | None) -> Violation:
+    difference = convert(event.value, StateDifference)
     expected, actual = map(_format_entry, _narrow(difference.expected, difference.actual))
     if difference.reference is None:
         label = f"the episode `{episode.label}`" if episode else "an episode"

@@ -177,7 +177,6 @@ class StateDifference(Struct, frozen=True, kw_only=True):
         actual: Likewise.
         requests: The case.
         request_texts: Its requests as messages show them.
-        request_kinds: The kind of each.
         ops: The history indexes of its invocations.
         cause: The kind of its last request, if no request can be left out, and otherwise None.
     """
@@ -190,6 +189,5 @@ class StateDifference(Struct, frozen=True, kw_only=True):
     actual: Any
     requests: Case = ()
     request_texts: tuple[str, ...] = ()
-    request_kinds: tuple[str, ...] = ()
     ops: tuple[int, ...] = ()
     cause: str | None = None

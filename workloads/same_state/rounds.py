@@ -6,6 +6,7 @@ from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from itertools import count
 from random import Random
+from typing import NamedTuple
 
 from msgspec import Struct, json
 from msgspec.structs import replace
@@ -38,39 +39,41 @@ MAX_SUSPECTS = 8  # How many cases are shrunk at the same time.
 MAX_ATTEMPTS = 2  # How often shrinking starts, if a case does not fail every time.
 
 
+class _Found(NamedTuple):
+    """A case, and its first difference in one part."""
+
+    case: SentCase
+    difference: StateDifference
+
+
 class _Suspect:
     """A difference that is being shrunk.
 
     Attributes:
-        case: The shortest case so far that differs in the same part.
-        difference: The difference of that case.
+        found: The shortest case so far that differs in the same part.
         candidates: The cases to try next. There are none when shrinking has ended.
-        is_minimal: Whether no request of `case` can be left out.
+        is_minimal: Whether no request of that case can be left out.
     """
 
-    def __init__(self, case: SentCase, difference: StateDifference) -> None:
-        self.case = case
-        self.difference = difference
+    def __init__(self, found: _Found) -> None:
+        self.found = found
         self.is_minimal = False
         self._attempts = 0
         self._restart()
 
     def _restart(self) -> None:
         self._attempts += 1
-        self._steps = shrink_case(self.case.requests)
+        self._steps = shrink_case(self.found.case.requests)
         self.candidates = next(self._steps)
 
     def advance(self, tried: Sequence[SentCase]) -> None:
         """Take the results of `candidates`, and choose the next ones."""
         failing = []
         for position, case in enumerate(tried):
-            for difference in case.differences:
-                if difference.part == self.difference.part:
-                    failing.append(position)
-                    if len(case.requests) < len(self.case.requests):
-                        self.case = case
-                        self.difference = difference
-                    break
+            if again := _find_again(self.found, case):
+                failing.append(position)
+                if len(case.requests) < len(self.found.case.requests):
+                    self.found = again
         try:
             self.candidates = self._steps.send(failing)
         except StopIteration as stop:
@@ -92,6 +95,9 @@ class StateRounds:
         self._traffic: deque[Op] = deque()
         self._has_started = False
         self._reported: set[tuple[str, str | None]] = set()  # Each part with its cause.
+        self._triggers: set[tuple[str, str]] = (
+            set()
+        )  # Each part with a request that makes it differ.
 
     def bind(self, system: System) -> None:
         """Use the dialect of the system that the clients connect to, if it has one."""
@@ -147,59 +153,91 @@ class StateRounds:
         shared: Sequence[CaseRequest],
         episode: _RepeatedVisit | None,
     ) -> Script[None]:
-        """Shrink the differences that no known cause explains, and record each new cause."""
-        waiting = [(case, difference) for case in cases for difference in case.differences[:1]]
-        waiting.sort(key=lambda pair: len(pair[0].requests))
+        """Shrink the differences that no known cause explains, and record each new cause.
+
+        A case that contains a known cause may have a second one. It is therefore sent again, with
+        and without the requests that cause it. It is explained if it differs only with them.
+        """
+        waiting = sorted(_list_differences(cases), key=lambda found: len(found.case.requests))
         suspects: list[_Suspect] = []
-        for _ in range(MAX_SHRINK_STEPS):
-            waiting = self._admit_suspects(waiting, suspects)
-            if not suspects or (episode and not episode.has_recovered):
+        for step in range(MAX_SHRINK_STEPS + 1):
+            is_last = step == MAX_SHRINK_STEPS
+            if is_last:
+                waiting = [*(suspect.found for suspect in suspects), *waiting]
+                suspects = []
+            doubtful = [found for found in waiting if self._has_known_cause(found)]
+            unexplained = [found for found in waiting if not self._has_known_cause(found)]
+            if not is_last:
+                unexplained = _admit_suspects(unexplained, suspects)
+            waiting = [*unexplained, *doubtful]
+            if not (suspects or doubtful) or (episode and not episode.has_recovered):
                 break
+
             candidates = [case for suspect in suspects for case in suspect.candidates]
-            needs_episode = any(suspect.difference.reference is None for suspect in suspects)
+            for found in doubtful:
+                candidates += [found.case.requests, self._omit_known_causes(found)]
+            # A case in which the replicas differ has not been compared across the episode yet.
+            needs_episode = bool(doubtful) or any(
+                suspect.found.difference.reference is None for suspect in suspects
+            )
             trial = yield from trials.run(
                 CaseBatch(candidates, shared), episode if needs_episode else None
             )
-            if trial.summary.obstacle:
+            if trial.summary.obstacle or (episode and not episode.has_recovered):
                 break
             results = iter(trial.cases)
             for suspect in list(suspects):
                 suspect.advance([next(results) for _ in suspect.candidates])
                 if not suspect.candidates:
                     suspects.remove(suspect)
-                    yield from self._report(suspect.case, suspect.difference, suspect.is_minimal)
+                    yield from self._report(suspect.found, suspect.is_minimal)
+            waiting = unexplained + (yield from self._settle_doubts(doubtful, results))
 
-        for case, difference in [*((each.case, each.difference) for each in suspects), *waiting]:
-            if not self._is_explained(case, difference):
-                yield from self._report(case, difference, is_minimal=False)
+        for found in [*(suspect.found for suspect in suspects), *waiting]:
+            yield from self._report(found, is_minimal=False)
 
-    def _admit_suspects(
-        self, waiting: Sequence[tuple[SentCase, StateDifference]], suspects: list[_Suspect]
-    ) -> list[tuple[SentCase, StateDifference]]:
-        """Add to `suspects`, and return the rest. One cause often accounts for many cases."""
-        by_part = Counter(suspect.difference.part for suspect in suspects)
-        rest = []
-        for case, difference in waiting:
-            if self._is_explained(case, difference):
+    def _settle_doubts(
+        self, doubtful: Sequence[_Found], results: Iterator[SentCase]
+    ) -> Script[list[_Found]]:
+        """Return what still differs, given each case's results with and without known causes."""
+        unexplained: list[_Found] = []
+        for found in doubtful:
+            repeated = next(results)
+            reduced = next(results)
+            unexplained += _list_differences([reduced])
+            if _find_again(found, reduced):
                 continue
-            if len(suspects) < MAX_SUSPECTS and by_part[difference.part] < MAX_SUSPECTS // 2:
-                suspects.append(_Suspect(case, difference))
-                by_part[difference.part] += 1
-            else:
-                rest.append((case, difference))
-        return rest
+            if not _find_again(found, repeated):  # The reduced case then proves nothing.
+                yield from self._report(found, is_minimal=False)
+            elif any(call.is_indeterminate for call in reduced.calls):  # It was not compared.
+                unexplained.append(found)
+        return unexplained
 
-    def _is_explained(self, case: SentCase, difference: StateDifference) -> bool:
-        """Return whether a case has a request that is known to cause such a difference."""
-        names = map(self._dialect.name_request, case.requests)
-        return any((difference.part, name) in self._reported for name in names)
+    def _has_known_cause(self, found: _Found) -> bool:
+        return len(self._omit_known_causes(found)) < len(found.case.requests)
 
-    def _report(
-        self, case: SentCase, difference: StateDifference, is_minimal: bool
-    ) -> Script[None]:
+    def _omit_known_causes(self, found: _Found) -> Case:
+        """Return a case without the requests that are known to cause such a difference."""
+        return tuple(
+            request
+            for request in found.case.requests
+            if request.is_shared
+            or (found.difference.part, self._identify(request)) not in self._triggers
+        )
+
+    def _identify(self, request: CaseRequest) -> str:
+        """Return what a request shares with those that stand for it. Generated ones never recur."""
+        if self.requests:
+            return self._dialect.format_request(request)
+        return self._dialect.name_request(request)
+
+    def _report(self, found: _Found, is_minimal: bool) -> Script[None]:
+        case, difference = found
         dialect = self._dialect
         own_requests = [request for request in case.requests if not request.is_shared]
         cause = dialect.name_request(own_requests[-1]) if is_minimal else None
+        if is_minimal:
+            self._triggers.add((difference.part, self._identify(own_requests[-1])))
         if (difference.part, cause) in self._reported:
             return
         self._reported.add((difference.part, cause))
@@ -207,11 +245,38 @@ class StateRounds:
             difference,
             requests=case.requests,
             request_texts=tuple(map(dialect.format_request, case.requests)),
-            request_kinds=tuple(map(dialect.name_request, case.requests)),
             ops=tuple(call.invoke.index for call in case.calls),
             cause=cause,
         )
         yield _record(DIFFERENCE_F, difference)
+
+
+def _list_differences(cases: Sequence[SentCase]) -> Iterator[_Found]:
+    for case in cases:
+        first_by_part: dict[str, StateDifference] = {}
+        for difference in case.differences:
+            first_by_part.setdefault(difference.part, difference)
+        yield from (_Found(case, difference) for difference in first_by_part.values())
+
+
+def _find_again(found: _Found, case: SentCase) -> _Found | None:
+    """Return the difference that another case has in the same part, if any."""
+    same_part = (one for one in case.differences if one.part == found.difference.part)
+    return next((_Found(case, difference) for difference in same_part), None)
+
+
+def _admit_suspects(waiting: Sequence[_Found], suspects: list[_Suspect]) -> list[_Found]:
+    """Add to `suspects`, and return the rest. One cause often accounts for many cases."""
+    by_part = Counter(suspect.found.difference.part for suspect in suspects)
+    rest = []
+    for found in waiting:
+        part = found.difference.part
+        if len(suspects) < MAX_SUSPECTS and by_part[part] < MAX_SUSPECTS // 2:
+            suspects.append(_Suspect(found))
+            by_part[part] += 1
+        else:
+            rest.append(found)
+    return rest
 
 
 class _RepeatedVisit:

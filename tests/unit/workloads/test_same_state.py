@@ -89,6 +89,16 @@ def test_two_defects_are_two_findings(seeds: Seeds) -> None:
         }
 
 
+@pytest.mark.slow
+def test_known_cause_does_not_hide_a_second_one_in_the_same_data(seeds: Seeds) -> None:
+    # The second defect needs a `push` too, and most cases that show it also have the first.
+    requests = [push(3), push(1), push(3), push(2), push(3), SEAL]
+    workload = {"name": "same-state", "requests": requests}
+    for seed in seeds(3):
+        outcome = check({"defects": ["replay", "replicate"]}, workload=workload, seed=seed)
+        assert set(list_causes(outcome)) == {("a{case}", "push"), ("a{case}", "seal")}
+
+
 def test_replicas_are_compared_without_any_fault() -> None:
     outcome = check({"defects": ["replicate"]}, nemesis=[])
     assert list_causes(outcome) == {("b{case}", "push"): [("push", 3)]}
@@ -154,17 +164,12 @@ def test_requests_in_a_file_become_part_of_the_plan(tmp_path: Path) -> None:
         load_plan(tmp_path / "plan.yaml")
 
 
-@pytest.mark.parametrize(
-    ("kinds", "causes"), [(["push", "seal"], ["seal"]), (["push"], ["seal", None])]
-)
-def test_difference_without_a_cause_is_reported_unless_another_explains_it(
-    kinds: list[str], causes: list[str | None]
-) -> None:
+def test_difference_without_a_cause_is_reported_beside_one_with_a_cause() -> None:
     common = {"path": "a", "part": "a", "node": "n2", "reference": "n1", "expected": 1, "actual": 2}
-    differences = [{**common, "request_kinds": kinds}, {**common, "cause": "seal"}]
+    differences = [common, {**common, "cause": "seal"}]
     history = History([observation(DIFFERENCE_F, difference) for difference in differences])
     result = SameStateChecker().check(history, UnlimitedBudget())
-    assert [finding.identity.get("request") for finding in result.findings] == causes
+    assert [finding.identity.get("request") for finding in result.findings] == ["seal", None]
 
 
 def test_entries_of_a_case_do_not_depend_on_those_of_others() -> None:
