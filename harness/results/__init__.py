@@ -9,6 +9,6 @@
 - An accepted failure: `circumstances` decides whether it has changed, and `acceptance_history`
   whether it is fixed.
 - Many runs: `campaign_stats` counts them, `triage` tracks their failures across sessions,
-  `build_history` finds where each began, and `job_status` says whether a CI job's results are
-  complete.
+  `unrelated_programs` splits those by program, `build_history` finds where each began, and
+  `job_status` says whether a CI job's results are complete.
 """

@@ -219,6 +219,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         session_id: What `get_session_id` returned during these runs.
         time_use: Where a live campaign's wall time went. A session has none.
         program_names: The file names of a campaign's programs, which older signatures contain.
+        programs: The file names of the programs that each plan ran.
         builds: The runs of each build. A session may have several entries for one.
     """
 
@@ -240,6 +241,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     session_id: str = ""
     time_use: TimeUse | None = None
     program_names: set[str] = set()
+    programs: dict[str, set[str]] = {}
     builds: list[BuildTally] = []
 
     def add_run(
@@ -265,6 +267,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             self.passed.setdefault(name, 0)  # The entry also shows that the configuration ran.
             if run.exit_code == EXIT_OK:
                 self.passed[name] += 1
+        if run.build.name:
+            self.programs.setdefault(run.plan, set()).add(run.build.name)
         if run.build:
             self._count_for_build(run, start_time, configurations, signature)
         if signature:
@@ -577,6 +581,8 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
 def _add_campaign_fields(session: RunTally, tally: RunTally) -> None:
     session.campaigns += tally.campaigns
     session.untested |= tally.untested
+    for plan, names in tally.programs.items():
+        session.programs.setdefault(plan, set()).update(names)
     for name, gaps in tally.search_gaps.items():  # Two jobs may search the same plans.
         known_gaps = session.search_gaps.setdefault(name, [])
         known_gaps += [gap for gap in gaps if gap not in known_gaps]

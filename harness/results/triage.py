@@ -38,6 +38,7 @@ from weaklink.harness.results.run_directory import (
     find_first_plot,
     safe_read_json,
 )
+from weaklink.harness.results.unrelated_programs import separate_programs
 
 FAILURES_FILE = "failures.json"
 MAX_EXAMPLES = 5  # Per failure.
@@ -272,10 +273,13 @@ def load_triage(
     )
     if not tallies:
         return TriageReport((), (), tuple(runs))
+    shared_signatures = separate_programs(tallies, runs)
     acceptances = track_acceptances(tallies)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
         records = read_failure_records(results_dir / FAILURES_FILE, program_names)
+    for signature in shared_signatures & records.keys():
+        records[signature].count = 0  # It includes the runs of other programs.
 
     run_dirs = {run.directory: results_dir / run.directory for run in runs if run.exit_code}
     signatures = {signature for session in tallies for signature in session.failures}

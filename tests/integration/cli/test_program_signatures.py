@@ -6,6 +6,7 @@ it, and `chaos` ran again.
 
 from __future__ import annotations
 
+import shutil
 import tarfile
 from pathlib import Path
 
@@ -74,6 +75,28 @@ def test_stored_acceptance_covers_the_program_under_any_name() -> None:
     assert main(["accept", "store.yaml"]) == 0
     (entry,) = load_accepted(Path("store.accepted.yaml")).campaign_failures
     assert not entry.seen
+
+
+@pytest.mark.live
+@pytest.mark.parametrize(
+    ("program", "subjects"), [("kv", ["program"]), ("auth", ["auth", "program"])]
+)
+def test_plans_share_a_failure_group_only_if_they_share_a_program(
+    program: str, subjects: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
+    monkeypatch.setattr("weaklink.harness.search.chaos._ChaosSource.min_runs", 2)
+    shutil.rmtree(RESULTS)
+    Path("store.accepted.yaml").unlink()
+    Path(f"{program}.py").write_text(Path("kv.py").read_text())
+    Path("two.yaml").write_text(Path("store.yaml").read_text().replace("kv.py", f"{program}.py"))
+    assert main(["chaos", "store.yaml", "two.yaml", "--seed=1", "--max-time=1ms", "--jobs=1"]) == 1
+    assert main(["run", "two.yaml"]) == 1
+
+    groups = sorted(load_triage(RESULTS).groups, key=lambda group: group.signature)
+    assert [group.signature for group in groups] == [f"{name}: {SYMPTOM}" for name in subjects]
+    assert sum(group.runs for group in groups) == 3
+    assert len({group.run_dir.parent for group in groups}) == len(subjects)
 
 
 @pytest.mark.parametrize(
