@@ -310,16 +310,20 @@ def accept(
     plan: str,
     reason: str | None,
     signature: tuple[str, ...],
+    max_time: str,
+    jobs: int | None,
     results_dir: Path,
     request: tuple[str, ...],
     outcome: tuple[str, ...],
 ) -> int:
     """Accept the findings of a `sweep` in the same way. FILE may then be a Compose file."""
     from weaklink.apps.sweep.accept import FindingSelection, update_accepted_file
-    from weaklink.harness.cli.commands.accept import print_update
+    from weaklink.harness.cli.commands.accept import finish_update, parse_options
 
     selection = FindingSelection(request, outcome, signature)
-    print_update(update_accepted_file(plan, results_dir, reason, selection))
+    options = parse_options(max_time, jobs, results_dir)
+    update = update_accepted_file(plan, results_dir, reason, selection)
+    finish_update(update, plan, signature, options)
     return 0
 
 

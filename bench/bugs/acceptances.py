@@ -27,6 +27,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accept import accept_campaign_failures
+from weaklink.harness.search.accept_sampling import extend_acceptances, find_search_to_repeat
 from weaklink.harness.search.accepted_file import get_acceptance_scope
 from weaklink.harness.search.api import build_options, ignore_event
 from weaklink.harness.search.campaign import Campaign
@@ -62,6 +63,7 @@ SYMPTOM = 'store:create: linearizable: real-time-conflict(operation="read", outc
 _PLAN_FILE = Path("nightly.yaml")
 _BUG_FILE = Path("bug.json")
 _RESULTS = Path("results")
+_ACCEPT_SEED_OFFSET = 10**6
 _STORE_SOURCE = """# The build of night {night}.
 import weaklink
 from bench.bugs.acceptances import create_current_system
@@ -70,6 +72,16 @@ from bench.bugs.acceptances import create_current_system
 def create(nodes):
     return create_current_system(nodes)
 """
+
+
+def shift_pairs(shift: int) -> list[BugPair]:
+    """Return other pairs of the same bugs. Raft has only two, which an odd `shift` swaps."""
+    raft, *craq = PAIRS
+    bugs = [*(pair.first for pair in craq), craq[-1].second]
+    if shift % 2:
+        raft = BugPair(raft.system, raft.second, raft.first)
+    others = (bugs[(index + 1 + shift) % len(bugs)] for index in range(len(craq)))
+    return [raft, *(pair._replace(second=bug) for pair, bug in zip(craq, others, strict=True))]
 
 
 def create_current_system(nodes: int) -> System:
@@ -124,10 +136,10 @@ class _Night(CaseSource[CampaignResult]):
         return campaign
 
 
-def _run_night(system: str, bug: str, night: int, runs: int) -> CampaignResult:
+def _run_night(system: str, bug: str, night: int, runs: int, seed: int) -> CampaignResult:
     Path("store.py").write_text(_STORE_SOURCE.format(night=night))
     _BUG_FILE.write_text(json.dumps([system, bug]))
-    first_seed = 1000 * (night + 1)
+    first_seed = seed + 1000 * night
     source = _Night(range(first_seed, first_seed + runs))
     return run_search(Campaign(source, source.options).run(), ignore_event)
 
@@ -144,20 +156,25 @@ def _describe_night(result: CampaignResult) -> str:
     return f"red: {'; '.join(reasons)}"
 
 
-def measure_pair(pair: BugPair, nights: int, runs: int) -> tuple[int, bool]:
+def measure_pair(
+    pair: BugPair, nights: int, runs: int, seed: int, accept_time: str
+) -> tuple[int, bool]:
     """Return how many nights pass with the first bug, and whether one with the second fails."""
     _PLAN_FILE.write_text(json.dumps(_describe_plan(pair.system)))
-    _run_night(pair.system, pair.first, 0, runs)
+    _run_night(pair.system, pair.first, 0, runs, seed)
     update = accept_campaign_failures(_PLAN_FILE, _RESULTS, pair.first, ())
+    options = build_options((), accept_time, seed + _ACCEPT_SEED_OFFSET, 1, _RESULTS)
+    if search := find_search_to_repeat(update, options.max_time):
+        extend_acceptances(search, str(_PLAN_FILE), options)
     click.echo(f"{pair.first}, then {pair.second}")
     click.echo(update.path.read_text() if update.added else "nothing to accept")
 
     green_nights = 0
     for night in range(2, nights + 2):
-        result = _run_night(pair.system, pair.first, night, runs)
+        result = _run_night(pair.system, pair.first, night, runs, seed)
         green_nights += result.passed
         click.echo(f"  unchanged: {_describe_night(result)}")
-    result = _run_night(pair.system, pair.second, 1, runs)
+    result = _run_night(pair.system, pair.second, 1, runs, seed)
     click.echo(f"  replaced: {_describe_night(result)}\n")
     return green_nights, SYMPTOM in result.failures
 
@@ -166,9 +183,14 @@ def measure_pair(pair: BugPair, nights: int, runs: int) -> tuple[int, bool]:
 @click.argument("first_bugs", nargs=-1, type=click.Choice([pair.first for pair in PAIRS]))
 @click.option("--nights", default=10, help="The number of nights with the first bug unchanged.")
 @click.option("--runs", default=20, type=click.IntRange(1, 1000), help="The runs of each night.")
-def main(first_bugs: tuple[str, ...], nights: int, runs: int) -> None:
+@click.option("--seed", default=1000, help="The first seed of the first night.")
+@click.option("--accept-time", default="2m", help="The --max-time of `weaklink accept`.")
+@click.option("--shift", default=0, help="Give each CRAQ bug the second bug of a pair further on.")
+def main(
+    first_bugs: tuple[str, ...], nights: int, runs: int, seed: int, accept_time: str, shift: int
+) -> None:
     """Measure the selected pairs, or all of them."""
-    pairs = [pair for pair in PAIRS if pair.first in first_bugs or not first_bugs]
+    pairs = [pair for pair in shift_pairs(shift) if pair.first in first_bugs or not first_bugs]
     outcomes = []
     with TemporaryDirectory() as directory:
         for pair in pairs:
@@ -177,7 +199,7 @@ def main(first_bugs: tuple[str, ...], nights: int, runs: int) -> None:
             sys.modules.pop("store", None)
             sys.path.insert(0, str(project))
             with chdir(project):
-                outcomes.append(measure_pair(pair, nights, runs))
+                outcomes.append(measure_pair(pair, nights, runs, seed, accept_time))
     green_nights = sum(green for green, _ in outcomes)
     click.echo(f"unchanged bug: {green_nights} of {nights * len(pairs)} nights are green")
     click.echo(f"replaced bug: {sum(is_red for _, is_red in outcomes)} of {len(pairs)} are red")

@@ -5,6 +5,7 @@ from __future__ import annotations
 RUN_LOG_FILE = "weaklink.log"
 ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted findings of searches, next to their plan.
 SWEEPS_DIRECTORY = "sweeps"  # In results/, has the report of each sweep.
+ACCEPT_DIRECTORY = ".accept"  # In results/, has the runs of the last `weaklink accept`.
 VERIFY_DIRECTORY = ".verify"  # In results/, is the results directory of `weaklink verify`.
 UNFINISHED_SUFFIX = ".unfinished"  # In results/sessions/, marks a command that has not finished.
 

@@ -1,4 +1,4 @@
-"""Find the circumstances of a run's violations: the faults of that time, and the node's role.
+"""Find the circumstances of a run's violations: the faults, the node's role and the proof.
 
 Files of accepted failures store these phrases, so rewording one makes accepted failures look new.
 """
@@ -6,7 +6,8 @@ Files of accepted failures store these phrases, so rewording one makes accepted 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from operator import itemgetter
 from string import digits
 from typing import NamedTuple
 
@@ -15,14 +16,14 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.check.accepted_failures import format_signature
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.results.circumstances import Circumstances
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.nemesis.recorded.episodes import find_episodes
+from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episodes
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES, FaultInterval, find_fault_intervals
 
 # A node is new in its role if it reported it this close to the failure. A program's role is polled,
@@ -39,6 +40,7 @@ class _Moment(NamedTuple):
     time: Nanos
     cause_time: Nanos
     node: NodeId
+    proof: str = ""
 
 
 def find_circumstances(
@@ -46,29 +48,38 @@ def find_circumstances(
     history: History,
     results: Mapping[str, CheckResult],
     outcomes: Mapping[str, CheckOutcome],
-) -> dict[str, Circumstances]:
-    """Return the circumstances of the first occurrence of each unexpected violation."""
-    found = {}
+) -> dict[str, tuple[Circumstances, ...]]:
+    """Return the distinct circumstances of each unexpected violation, in the order of time.
+
+    A later occurrence counts like the first, or an accepted bug would hide one that follows it.
+    """
+    found: dict[str, dict[Circumstances, None]] = {}
     for check, outcome in outcomes.items():
         if outcome.exit_code != EXIT_FAILED or outcome.verdict != Verdict.INVALID:
             continue
-        first_moments: dict[FailureSignature, _Moment] = {}
-        for finding, moment in _list_moments(history, results[check], outcome):
+        faults = find_fault_intervals(history)
+        episodes = find_episodes(history)
+        moments = _list_moments(history, results[check], outcome)
+        for finding, moment in sorted(moments, key=itemgetter(1)):
             signature = FailureSignature.from_finding(check, outcome.verdict, finding)
-            first_moments[signature] = min(moment, first_moments.get(signature, moment))
-        for signature, moment in first_moments.items():
-            found[format_signature(plan, signature)] = _describe_moment(history, moment)
-    return found
+            distinct = found.setdefault(format_signature(plan, signature), {})
+            distinct[_describe_moment(history, faults, episodes, moment)] = None
+    return {signature: tuple(distinct) for signature, distinct in found.items()}
 
 
 def _list_moments(
     history: History, result: CheckResult, outcome: CheckOutcome
 ) -> Iterator[tuple[Finding, _Moment]]:
     for anomaly in result.anomalies:
+        calls = index_calls(history, anomaly.proof.ops)
         culprit = anomaly.proof.culprit
-        call = None if culprit is None else index_calls(history, [culprit]).get(culprit)
+        call = None if culprit is None else calls.pop(culprit, None)
         time = call.end_time if call else anomaly.window[1]
-        moment = _Moment(time, anomaly.next_fault_time or time, call.served_by if call else "")
+        moment = _Moment(time, anomaly.next_fault_time or time, "")
+        if call:
+            moment = moment._replace(
+                node=call.served_by, proof=_describe_proof(call, calls.values())
+            )
         yield anomaly.finding or outcome.findings[0], moment
     if result.anomalies:
         return
@@ -77,18 +88,36 @@ def _list_moments(
             yield finding, _Moment(time_ns, time_ns, str(finding.details.get("node", "")))
 
 
-def _describe_moment(history: History, moment: _Moment) -> Circumstances:
+def _describe_proof(culprit: Call, others: Collection[Call]) -> str:
+    """Say whether an operation contradicts one like itself.
+
+    A read that misses what another read saw, for example, may follow a premature read. One that
+    misses only acknowledged writes is simply stale.
+    """
+    if not others:
+        return ""
+    if any(other.invoke.f == culprit.invoke.f for other in others):
+        return f"against another {culprit.invoke.f}"
+    return "against other operations"
+
+
+def _describe_moment(
+    history: History,
+    faults: Sequence[FaultInterval],
+    episodes: Sequence[RecordedEpisode],
+    moment: _Moment,
+) -> Circumstances:
     time = moment.cause_time
-    faults = [fault for fault in find_fault_intervals(history) if fault.onset <= time]
+    faults = [fault for fault in faults if fault.onset <= time]
     last_fault = max(faults, key=lambda fault: fault.onset, default=None)
     is_targeted = last_fault is not None and moment.node in last_fault.nodes
     node = _describe_node(history, moment, is_targeted=is_targeted)
 
-    episodes = [episode for episode in find_episodes(history) if episode.start <= time]
+    episodes = [episode for episode in episodes if episode.start <= time]
     if not episodes:
-        return Circumstances(_describe_faults(faults, time), node)
+        return Circumstances(_describe_faults(faults, time), node, moment.proof)
     scenario = re.sub(r"-\d+$", "", episodes[-1].header.name)  # `fuzz` numbers its episodes.
-    return Circumstances(f"in episode {scenario}", node)
+    return Circumstances(f"in episode {scenario}", node, moment.proof)
 
 
 def _describe_faults(faults: Sequence[FaultInterval], time: Nanos) -> str:

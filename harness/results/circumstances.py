@@ -28,19 +28,23 @@ MAX_CHANCE_OF_OTHER_FREQUENCY = 0.01
 # Thousands of runs would detect the small shifts that any change to a program causes.
 MIN_FREQUENCY_RATIO = 2
 
+_KINDS = ("nodes", "faults", "proofs")  # The attributes of `Occurrences` with circumstances.
+
 _Count = Annotated[int, Meta(ge=0, le=10**9)]
 
 
 class Circumstances(Struct, frozen=True, omit_defaults=True):
-    """When and where a run first showed a failure. Either is "" if it is unknown.
+    """When, where and how a run showed a failure. Each is "" if it is unknown.
 
     Attributes:
         faults: A phrase such as "in episode isolate", "during partition" or "after kill".
         node: A phrase such as "at a follower", about the node that answered or failed.
+        proof: A phrase such as "against another read", about what the wrong result contradicts.
     """
 
     faults: str = ""
     node: str = ""
+    proof: str = ""
 
 
 class Occurrences(Options):
@@ -50,8 +54,10 @@ class Occurrences(Options):
         configuration: The plan, its driver and the options on the command line.
         runs: The number of runs with a verdict.
         failed: The number of those with the failure.
-        faults: The number of failed runs for each value of `Circumstances.faults`.
+        faults: The number of failed runs for each value of `Circumstances.faults`. A run with
+            several occurrences counts for each of their values.
         nodes: The same for `Circumstances.node`.
+        proofs: The same for `Circumstances.proof`.
     """
 
     configuration: str
@@ -59,24 +65,31 @@ class Occurrences(Options):
     failed: _Count = 0
     faults: dict[str, _Count] = field(default_factory=dict)
     nodes: dict[str, _Count] = field(default_factory=dict)
+    proofs: dict[str, _Count] = field(default_factory=dict)
+
+    @property
+    def circumstances(self) -> dict[str, int]:
+        """The number of failed runs for each circumstance of any kind."""
+        return self.faults | self.nodes | self.proofs
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each count that exceeds its total."""
         if self.failed > self.runs:
             yield OptionError(("failed",), "must not exceed `runs`")
-        for key, counts in (("faults", self.faults), ("nodes", self.nodes)):
-            if sum(counts.values()) > self.failed:
-                yield OptionError((key,), "the sum must not exceed `failed`")
+        for key in _KINDS:
+            if max(getattr(self, key).values(), default=0) > self.failed:
+                yield OptionError((key,), "no count may exceed `failed`")
 
     @classmethod
-    def from_failed_run(cls, configuration: str, circumstances: Circumstances) -> Occurrences:
+    def from_failed_run(cls, configuration: str, found: Sequence[Circumstances]) -> Occurrences:
         """Count one run that has the failure."""
         return cls(
             configuration=configuration,
             runs=1,
             failed=1,
-            faults={circumstances.faults: 1} if circumstances.faults else {},
-            nodes={circumstances.node: 1} if circumstances.node else {},
+            faults={one.faults: 1 for one in found if one.faults},
+            nodes={one.node: 1 for one in found if one.node},
+            proofs={one.proof: 1 for one in found if one.proof},
         )
 
     def __add__(self, other: Occurrences) -> Occurrences:
@@ -86,22 +99,21 @@ class Occurrences(Options):
             failed=self.failed + other.failed,
             faults=dict((Counter(self.faults) + Counter(other.faults)).most_common()),
             nodes=dict((Counter(self.nodes) + Counter(other.nodes)).most_common()),
+            proofs=dict((Counter(self.proofs) + Counter(other.proofs)).most_common()),
         )
 
 
-def is_listed(circumstances: Circumstances, accepted: Sequence[Occurrences]) -> bool:
-    """Return whether the known circumstances of a run were both seen before."""
-    total = _sum_occurrences(accepted)
-    return circumstances.faults in ("", *total.faults) and circumstances.node in ("", *total.nodes)
+def is_listed(found: Sequence[Circumstances], accepted: Sequence[Occurrences]) -> bool:
+    """Return whether all the known circumstances of a run were seen before."""
+    return not list_new_circumstances(accepted, [Occurrences.from_failed_run("", found)])
 
 
 def list_new_circumstances(
     accepted: Sequence[Occurrences], current: Sequence[Occurrences]
 ) -> list[str]:
     """Return the circumstances that only `current` has."""
-    before = _sum_occurrences(accepted)
-    now = _sum_occurrences(current)
-    return [name for name in now.faults | now.nodes if name not in before.faults | before.nodes]
+    before = _sum_occurrences(accepted).circumstances
+    return [name for name in _sum_occurrences(current).circumstances if name not in before]
 
 
 def describe_change(
@@ -122,15 +134,13 @@ def describe_change(
             continue
         if before := by_configuration.get(now.configuration):
             frequencies += _list_frequencies(before, now)
-            change = _describe_replacement(before.nodes, before.runs, now.nodes, now.runs)
-            change = change or _describe_replacement(
-                before.faults, before.runs, now.faults, now.runs
-            )
+            changes = [_describe_replacement(kind, before, now) for kind in _KINDS]
         else:  # Other options have other faults and another rate, so only the nodes compare.
             total = _sum_occurrences(accepted)
-            change = _describe_replacement(total.nodes, total.failed, now.nodes, now.failed)
-        if change:
-            return change
+            before = replace(total, runs=total.failed)
+            changes = [_describe_replacement("nodes", before, replace(now, runs=now.failed))]
+        if any(changes):
+            return next(filter(None, changes))
     return "" if has_same_programs else _describe_other_frequency(frequencies)
 
 
@@ -138,18 +148,21 @@ def _sum_occurrences(occurrences: Sequence[Occurrences]) -> Occurrences:
     return sum(occurrences, Occurrences(configuration="", runs=0))
 
 
-def _describe_replacement(
-    before: Mapping[str, int], runs_before: int, now: Mapping[str, int], runs_now: int
-) -> str:
-    """Describe a failure that has left all its former circumstances for others, or return ""."""
-    if not now or before.keys() & now.keys():
+def _describe_replacement(kind: str, before: Occurrences, now: Occurrences) -> str:
+    """Describe a failure that has left all its circumstances of one kind for others, or give ""."""
+    counts_before: dict[str, int] = getattr(before, kind)
+    counts_now: dict[str, int] = getattr(now, kind)
+    if not counts_now or counts_before.keys() & counts_now.keys():
         return ""
     # A circumstance that was seen only once may be one of very many, which need never recur.
-    recurring = sum(count for count in before.values() if count > 1)
-    chance = compute_chance_of_absence(recurring, runs_before - recurring, runs_now)
+    repeated = [count for count in counts_before.values() if count > 1]
+    single_count = len(counts_before) - len(repeated)
+    at_most = min(sum(repeated), before.failed - single_count)  # One run may have had several.
+    recurring = max([0, at_most, *repeated])
+    chance = compute_chance_of_absence(recurring, before.runs - recurring, now.runs)
     if chance >= MAX_CHANCE_OF_REPLACEMENT:
         return ""
-    return f"it occurred {_format_counts(before)}, but now only {_format_counts(now)}"
+    return f"it occurred {_format_counts(counts_before)}, but now only {_format_counts(counts_now)}"
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:
@@ -187,8 +200,8 @@ class _Frequency(NamedTuple):
 
 
 def _list_frequencies(before: Occurrences, now: Occurrences) -> Iterator[_Frequency]:
-    counts_before = {"": before.failed, **before.nodes, **before.faults}
-    counts_now = {"": now.failed, **now.nodes, **now.faults}
+    counts_before = {"": before.failed, **before.circumstances}
+    counts_now = {"": now.failed, **now.circumstances}
     for name in counts_now | counts_before:
         yield _Frequency(
             name, counts_before.get(name, 0), before.runs, counts_now.get(name, 0), now.runs

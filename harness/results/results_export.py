@@ -12,7 +12,12 @@ from urllib.parse import quote
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.file_names import DATA_DIR, DISK_DIRECTORIES, VERIFY_DIRECTORY
+from weaklink.harness.base.file_names import (
+    ACCEPT_DIRECTORY,
+    DATA_DIR,
+    DISK_DIRECTORIES,
+    VERIFY_DIRECTORY,
+)
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.results.campaign_stats import SESSION_ID_FILE, get_session_id
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
@@ -63,7 +68,7 @@ def export_results(results_dir: Path, destination: Path) -> int:
 
 def _select_files(results_dir: Path) -> Iterator[Path]:
     for entry in _list_entries(results_dir):
-        if entry.name == VERIFY_DIRECTORY:
+        if entry.name in (ACCEPT_DIRECTORY, VERIFY_DIRECTORY):
             continue
         for path in _list_entries(entry) if entry.is_dir() else [entry]:
             if path.is_file():

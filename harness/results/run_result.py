@@ -101,7 +101,7 @@ class RunResult(RunObservations, frozen=True):
         time_use: Where the wall time went, if the run was live and had no error.
         nearby_faults: The lines of a timeline of the main violation and the faults near it.
         build: The commit, and the digest of the programs that ran.
-        circumstances: When and where each unexpected violation first occurred, by signature.
+        circumstances: Those of the occurrences of each unexpected violation, by signature.
     """
 
     plan: str
@@ -132,7 +132,7 @@ class RunResult(RunObservations, frozen=True):
     time_use: TimeUse | None = None
     nearby_faults: tuple[str, ...] = ()
     build: ProgramBuild = ProgramBuild()
-    circumstances: Mapping[str, Circumstances] = {}
+    circumstances: Mapping[str, tuple[Circumstances, ...]] = {}
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

@@ -16,4 +16,5 @@ Each run is passed the signatures that are accepted for its plan. The run marks 
 before it chooses the run's signature, so a new violation next to an accepted one is saved, reported
 and shrunk like any other. When the campaign ends, `CampaignAcceptances` compares the accepted runs
 with what each entry has seen, and those of a failure that has clearly changed count as failed.
+`accept` writes the entries, and `accept_sampling` continues a short search for their sake.
 """

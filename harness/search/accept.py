@@ -17,6 +17,7 @@ from weaklink.harness.results.campaign_stats import PlanFileTally, group_into_se
 from weaklink.harness.results.former_signatures import as_program_signature
 from weaklink.harness.results.run_directory import read_file_format
 from weaklink.harness.search.accepted_file import (
+    AcceptanceScope,
     CampaignFailure,
     CellFailure,
     get_accepted_path,
@@ -26,15 +27,6 @@ from weaklink.harness.search.accepted_file import (
 )
 
 
-class AcceptanceUpdate(Struct, frozen=True):
-    """The changes to the file at `path`. `remaining` describes the findings that are still new."""
-
-    path: Path
-    added: Sequence[Options]
-    removed: Sequence[Options]
-    remaining: Sequence[str]
-
-
 class LastCampaign(Struct, frozen=True):
     """What the last campaign of a plan has found.
 
@@ -42,12 +34,30 @@ class LastCampaign(Struct, frozen=True):
         found: The failures that were not accepted, each with the runs of its plan.
         obsolete: The reason of each accepted failure that no longer occurs.
         listed: The failures that had an entry, by the signatures that their runs have now.
+        runs: The runs of the plan, unless it has a matrix.
+        searches: The commands, such as "chaos", that ran the plan.
     """
 
+    started: datetime
     ended: datetime
     found: Mapping[CellFailure, PlanFileTally]
     obsolete: Mapping[CellFailure, str]
     listed: Collection[CellFailure]
+    runs: PlanFileTally
+    searches: Collection[str]
+
+
+class AcceptanceUpdate(Struct, frozen=True):
+    """The changes to the file at `path`.
+
+    `remaining` describes the findings that are still new, and `campaign` has found those `added`.
+    """
+
+    path: Path
+    added: Sequence[Options]
+    removed: Sequence[Options]
+    remaining: Sequence[str]
+    campaign: LastCampaign | None = None
 
 
 def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | None:
@@ -74,7 +84,9 @@ def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | Non
         listed += [CellFailure(signature, cell) for signature in runs.reasons]
         for signature, reason in find_obsolete_reasons(all_sessions, scope.key).items():
             obsolete[CellFailure(signature, scope.cell)] = reason
-    return LastCampaign(session.ended, found, obsolete, listed)
+    searches = {name.partition(" ")[0] for name in session.campaigns}
+    runs = session.plan_files.get(AcceptanceScope(plan_file).key, PlanFileTally())
+    return LastCampaign(session.started, session.ended, found, obsolete, listed, runs, searches)
 
 
 def accept_campaign_failures(
@@ -136,14 +148,13 @@ def _update_file(
 
     replaced = {entry.failure: entry for entry in kept if entry.failure in selected}
     added = [
-        _create_entry(failure, reason, found[failure], replaced.get(failure))
-        for failure in selected
+        create_entry(failure, reason, found[failure], replaced.get(failure)) for failure in selected
     ]
     kept = [entry for entry in kept if entry.failure not in replaced]
     if added or removed:
         save_accepted(path, replace(accepted, campaign_failures=(*kept, *added)))
     remaining = [str(failure) for failure in new if failure not in selected]
-    return AcceptanceUpdate(path, added, removed, remaining)
+    return AcceptanceUpdate(path, added, removed, remaining, campaign)
 
 
 def _migrate_entry(entry: CampaignFailure, listed: Collection[CellFailure]) -> CampaignFailure:
@@ -159,7 +170,7 @@ def _is_outdated(entry: CampaignFailure, runs: PlanFileTally | None) -> bool:
     return any(seen not in entry.seen for seen in runs.list_occurrences(entry.signature))
 
 
-def _create_entry(
+def create_entry(
     failure: CellFailure, reason: str, runs: PlanFileTally, previous: CampaignFailure | None
 ) -> CampaignFailure:
     """Record what was seen of a failure. `previous` has the configurations that did not run."""

@@ -96,6 +96,7 @@ class CampaignOptions(Struct, frozen=True):
         fail_fast: Whether to start no run or shrinking after a failure that is not accepted.
         has_default_time: Whether the user left `max_time` open. It then counts from the end of the
             standard tests with which a live `fuzz` begins.
+        shrinks: Whether new failures are shrunk.
     """
 
     overrides: PlanOverrides
@@ -104,6 +105,7 @@ class CampaignOptions(Struct, frozen=True):
     junit_path: Path | None = None
     fail_fast: bool = False
     has_default_time: bool = False
+    shrinks: bool = True
 
     def select_required_plans(self, plan_count: int) -> set[int]:
         """Return the indexes of the plans that this shard must run.
@@ -411,7 +413,13 @@ class Campaign(Generic[R]):
     def _list_known_signatures(self, plan: Plan, scope: AcceptanceScope | None) -> set[str]:
         """Return the failures that need no further example from a plan."""
         accepted = self._acceptances.load_reasons(scope, plan)
-        known = (self._failures.keys() - accepted.keys()) | self._saved_accepted.get(scope, set())
+        programs = find_program_names([plan]) if self._failures else set()
+        failed = {
+            signature
+            for signature, failure in self._failures.items()
+            if not programs or any(run.build.name in ("", *programs) for run in failure.runs)
+        }
+        known = (failed - accepted.keys()) | self._saved_accepted.get(scope, set())
         if plan.driver.is_deterministic:  # A deterministic example replaces a live one.
             known -= {
                 name for name, stats in self._stats.failures.items() if not stats.is_deterministic
@@ -511,7 +519,8 @@ class Campaign(Generic[R]):
         elif is_failure:
             self._failures[outcome.signature] = FailedRuns(task.plan, [outcome], scope=task.scope)
             self._save_failures()
-            if outcome.exit_code == EXIT_FAILED and outcome.directory and not task.is_minimal:
+            may_shrink = self._options.shrinks and not task.is_minimal
+            if outcome.exit_code == EXIT_FAILED and outcome.directory and may_shrink:
                 self._budget.request_shrink(outcome)
                 self._failures[outcome.signature].needs_shrinking = True
             events.append(FailureFound(task.plan, outcome, assessment.settings))

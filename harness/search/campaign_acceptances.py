@@ -15,7 +15,6 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
 from weaklink.harness.results.campaign_stats import PlanFileTally, RunTally, describe_configuration
 from weaklink.harness.results.circumstances import (
-    Circumstances,
     Occurrences,
     describe_change,
     is_listed,
@@ -168,12 +167,11 @@ class CampaignAcceptances:
 
 
 def _count_run(configuration: str, result: RunResult, signature: str) -> Occurrences:
-    circumstances = result.circumstances.get(signature, Circumstances())
-    return Occurrences.from_failed_run(configuration, circumstances)
+    return Occurrences.from_failed_run(configuration, result.circumstances.get(signature, ()))
 
 
 def _is_unlisted(run: AcceptedRun, signature: str, entry: CampaignFailure) -> bool:
-    return not is_listed(run.result.circumstances.get(signature, Circumstances()), entry.seen)
+    return not is_listed(run.result.circumstances.get(signature, ()), entry.seen)
 
 
 def _compare_entry(

@@ -2,12 +2,52 @@
 
 from __future__ import annotations
 
-from weaklink.harness.cli.terminal import echo
+from collections.abc import Sequence
+from pathlib import Path
+
+from weaklink.harness.base.durations import format_duration, parse_duration_option
+from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.file_names import ACCEPT_DIRECTORY
+from weaklink.harness.base.log import log_warning
+from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.search.accept import AcceptanceUpdate
+from weaklink.harness.search.accept_sampling import extend_acceptances, find_search_to_repeat
+from weaklink.harness.search.campaign import CampaignOptions
 
 
-def print_update(update: AcceptanceUpdate) -> None:
-    """Print what has changed in the file, and which findings are still new."""
+def parse_options(max_time: str, jobs: int | None, results_dir: Path) -> CampaignOptions:
+    """Convert the options for further runs, or raise UserError."""
+    duration = parse_duration_option("--max-time", max_time)
+    return CampaignOptions(PlanOverrides(results_dir=results_dir), duration, ExecutorConfig(jobs))
+
+
+def finish_update(
+    update: AcceptanceUpdate, name: str, texts: Sequence[str], options: CampaignOptions
+) -> None:
+    """Print an update. If its search was short, base the new entries on more runs."""
+    _print_update(update)
+    search = find_search_to_repeat(update, options.max_time)
+    if search is None:
+        return
+    echo_progress(
+        f"The search was short, so it continues for up to {search.max_runs:,} runs or "
+        f"{format_duration(options.max_time)}, to see what else this failure looks like. "
+        "Ctrl-C keeps the entries above."
+    )
+    try:
+        extended = extend_acceptances(search, name, options, texts)
+    except WeaklinkError as error:
+        log_warning(f"the entries rest on the search's runs alone: {error}")
+        return
+    _print_update(extended)
+    if extended.remaining or len(extended.added) > len(search.entries):
+        page = options.overrides.results_dir / ACCEPT_DIRECTORY / "index.html"
+        echo(f"These runs had further signatures. Before you commit, look at them in {page}")
+
+
+def _print_update(update: AcceptanceUpdate) -> None:
     for entry in update.added:
         echo(f"accepted   {entry}")
     for entry in update.removed:

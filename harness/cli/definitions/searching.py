@@ -45,8 +45,23 @@ fail_fast_option = click.option(
     metavar="TEXT",
     help="Accept only the failures of chaos or fuzz whose signature contains this. Repeatable.",
 )
+@click.option(
+    "--max-time",
+    default="2m",
+    metavar="DURATION",
+    help="If the search was shorter, and simulated or in a guest, continue it for up to this long "
+    "to learn what the failures look like. 0s runs nothing.",
+)
+@jobs_option
 @results_dir_option
-def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_dir: Path) -> int:
+def accept(
+    plan: str,
+    reason: str | None,
+    signature: tuple[str, ...],
+    max_time: str,
+    jobs: int | None,
+    results_dir: Path,
+) -> int:
     """Accept findings of the last search, so that only new ones fail.
 
     This applies to `chaos` and `fuzz`. For store.yaml, the findings are saved in
@@ -54,10 +69,12 @@ def accept(plan: str, reason: str | None, signature: tuple[str, ...], results_di
     Without --reason, nothing is added.
     """
     from weaklink.harness.build.plan_loader import find_searched_path
-    from weaklink.harness.cli.commands.accept import print_update
+    from weaklink.harness.cli.commands.accept import finish_update, parse_options
     from weaklink.harness.search.accept import accept_campaign_failures
 
-    print_update(accept_campaign_failures(find_searched_path(plan), results_dir, reason, signature))
+    options = parse_options(max_time, jobs, results_dir)
+    update = accept_campaign_failures(find_searched_path(plan), results_dir, reason, signature)
+    finish_update(update, plan, signature, options)
     return 0
 
 

@@ -10,15 +10,18 @@ from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 from xml.etree import ElementTree as xml
 
 import pytest
+from msgspec.structs import replace
 
 import weaklink
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.cli.main import main
 from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.campaign_result import CampaignResult
@@ -26,6 +29,7 @@ from weaklink.harness.search.events import RunFinished
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
 ONE_RUN = ["--max-time", "1ms", "--seed", "0", "--jobs", "1"]
+OTHER_BUILD = ProgramBuild(digest="0" * 64)
 ACCEPTED_FILE = Path("a.accepted.yaml")
 
 Output = pytest.CaptureFixture[str]
@@ -56,6 +60,15 @@ def checks(
     Path("a.yaml").write_text(PLAN)
     Path("b.yaml").write_text(PLAN)
     return results
+
+
+@pytest.fixture(autouse=True)
+def no_further_runs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `accept` continue a search only in the tests of that."""
+    if "further_runs" not in request.fixturenames:
+        monkeypatch.setattr(
+            "weaklink.harness.cli.commands.accept.find_search_to_repeat", lambda *_: None
+        )
 
 
 def fail_and_accept() -> None:
@@ -446,6 +459,73 @@ def test_entry_without_circumstances_covers_every_failure_with_its_signature(
     ACCEPTED_FILE.write_text("campaign_failures: [{signature: 'toy: data: old', reason: Old}]")
     checks["data"] = violate_at("db1")
     assert run_night().passed
+
+
+@pytest.mark.usefixtures("accepted_at_cache")
+def test_accepted_failure_does_not_hide_a_later_one_in_the_same_runs(
+    checks: dict[str, CheckResult],
+) -> None:
+    later = Finding("old", "the old bug", details={"time_ns": 1, "node": "db1"})
+    checks["data"] = replace(checks["data"], findings=(*checks["data"].findings, later))
+    with patch("weaklink.harness.run.run_plan.identify_build", return_value=OTHER_BUILD):
+        assert not run_night().passed
+
+
+@pytest.fixture
+def further_runs(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, CheckResult]]:
+    """Return the results of the next runs. Any others have only the old bug."""
+    queue: list[dict[str, CheckResult]] = []
+    monkeypatch.setattr("weaklink.harness.search.accept_sampling.SAMPLE_FACTOR", 5)
+    monkeypatch.setattr(
+        "weaklink.harness.check.run_checks._driver_check_results",
+        lambda *_: queue.pop(0) if queue else {"data": make_violation("old")},
+    )
+    return queue
+
+
+def count_accepted_runs() -> dict[str, tuple[int, int]]:
+    entries = load_accepted(ACCEPTED_FILE).select_entries().items()
+    return {name: (entry.seen[0].failed, entry.seen[0].runs) for name, entry in entries}
+
+
+@pytest.mark.parametrize("search", ["chaos", "fuzz"])
+def test_short_search_is_continued_and_only_its_own_checks_other_signatures_are_added(
+    search: str, further_runs: list[dict[str, CheckResult]], capsys: Output
+) -> None:
+    assert main([search, "a.yaml", *ONE_RUN]) == 1
+    triage = load_triage(Path("results"))
+    further_runs += [
+        {"data": make_violation("old", "rare")},
+        {"data": make_violation("alone")},
+        {"data": make_violation("old"), "other": make_violation("beside")},
+    ]
+    assert main(["accept", "a.yaml", "--reason", "Issue 7"]) == 0
+    assert count_accepted_runs() == {"toy: data: old": (5, 6), "toy: data: rare": (1, 6)}
+    output = capsys.readouterr().out
+    assert "still new  toy: data: alone" in output and "still new  toy: other: beside" in output
+    assert load_triage(Path("results")) == triage
+
+
+def test_runs_of_other_programs_are_not_accepted(
+    further_runs: list[dict[str, CheckResult]],
+) -> None:
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 1
+    further_runs.append({"data": make_violation("old", "introduced")})
+    with patch("weaklink.harness.run.run_plan.identify_build", return_value=OTHER_BUILD):
+        assert main(["accept", "a.yaml", "--reason", "Issue 7"]) == 0
+    assert count_accepted_runs() == {"toy: data: old": (1, 1)}
+
+
+@pytest.mark.parametrize(
+    ("search_options", "accept_options"), [(["--set", "rate=10"], []), ([], ["--max-time", "0s"])]
+)
+def test_accept_runs_nothing_with_saved_options_or_without_time(
+    search_options: list[str], accept_options: list[str], further_runs: list[dict[str, CheckResult]]
+) -> None:
+    assert main(["chaos", "a.yaml", *ONE_RUN, *search_options]) == 1
+    further_runs.append({})
+    assert main(["accept", "a.yaml", "--reason", "Issue 7", *accept_options]) == 0
+    assert further_runs
 
 
 def test_reports_name_the_commits_between_which_a_failure_began(

@@ -33,7 +33,7 @@ def find_in_run(system: dict[str, Any], *nemesis: dict[str, Any]) -> Circumstanc
         "seed": 1,
     }
     result = run_plan(load_plan(plan), RunOptions())
-    return result.circumstances[result.signature]
+    return result.circumstances[result.signature][0]
 
 
 @pytest.mark.parametrize(
@@ -59,13 +59,15 @@ def test_node_is_named_by_its_role_at_the_time(time_ms: int, node: str) -> None:
     plan = Plan("plan", ComponentSpec("raft"), ComponentSpec("register"))
     outcome = compare_with_expected("data", result, {})
     found = find_circumstances(plan, history, {"data": result}, {"data": outcome})
-    assert found == {"raft: data: broken": Circumstances("before any fault", node)}
+    assert found == {"raft: data: broken": (Circumstances("before any fault", node),)}
 
 
 def test_read_from_a_deposed_leader_is_during_its_partition() -> None:
     system = {"name": "raft", "bug": "reads-without-round"}
     found = find_in_run(system, {**PARTITION, "at": "1s", "duration": "2500ms"})
-    assert found == Circumstances("during partition", "at a targeted leader")
+    assert found == Circumstances(
+        "during partition", "at a targeted leader", "against other operations"
+    )
 
 
 def test_episode_is_named_without_its_number() -> None:

@@ -86,7 +86,7 @@ def draw_night(rng: Random, runs: int, rate: float, weights: Sequence[float]) ->
     for _ in range(runs):
         if rng.random() < rate:
             fault, node = rng.choices(range(len(weights)), weights, k=2)
-            night += Occurrences.from_failed_run("a", Circumstances(f"f{fault}", f"n{node}"))
+            night += Occurrences.from_failed_run("a", [Circumstances(f"f{fault}", f"n{node}")])
         else:
             night += Occurrences(configuration="a", runs=1)
     return [night]
