@@ -5,15 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.exhibits import ClientPeriod, PartialLinearization
+from weaklink.checker.proof.exhibits import (
+    ClientPeriod,
+    DiagramStep,
+    PartialLinearization,
+    SpaceTimeDiagram,
+)
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_call_label, format_client, format_route
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.recording.focus import find_stuck_time
+from weaklink.harness.recording.recording import Recording
 from weaklink.harness.report.plots.transaction_graph import render_transaction_graph
 from weaklink.harness.report.plots.transaction_layout import lay_out_transactions
 from weaklink.harness.report.proof_view import ProofItem, ProofView
@@ -68,6 +75,8 @@ class PageAnomaly(Struct, frozen=True):
         ops: The invocation indices of the counterexample.
         op_names: Names such as "A" or "T1", by invocation index.
         observations: The history indices of related events, such as watch notifications.
+        steps: For a violated rule, the index in the recording of each step of its diagram, or -1.
+        messages: The indices in the recording of the diagram's messages.
     """
 
     title: str
@@ -79,6 +88,8 @@ class PageAnomaly(Struct, frozen=True):
     ops: tuple[int, ...] = ()
     op_names: dict[int, str] = {}
     observations: tuple[int, ...] = ()
+    steps: tuple[int, ...] = ()
+    messages: tuple[int, ...] = ()
     client_periods: tuple[ViewerClientPeriod, ...] = ()
     linearizations: tuple[ViewerLinearization, ...] = ()
 
@@ -102,6 +113,7 @@ class AnomalyPanel(Struct, frozen=True):
         notation: How to read `graph`.
         remedy: What the user can do about an unknown verdict or an error, or "".
         episode: A phrase that names the episode in which a violation appeared, or "".
+        diagram: The steps that broke a rule, if that is the failure.
     """
 
     anomaly: PageAnomaly
@@ -113,6 +125,7 @@ class AnomalyPanel(Struct, frozen=True):
     notation: str = ""
     remedy: str = ""
     episode: str = ""
+    diagram: SpaceTimeDiagram | None = None
 
 
 def build_anomaly_panel(
@@ -200,6 +213,31 @@ def build_failure_panel(
     if not isinstance(time, int):
         notes.append("This has no recorded time, so it is shown at the end.")
     return AnomalyPanel(anomaly, "\n".join(lines), notes, remedy=remedy, episode=episode)
+
+
+def add_rule_steps(panel: AnomalyPanel, recording: Recording) -> AnomalyPanel:
+    """Return the panel of a violated rule, with the diagram that `recording` has."""
+    diagram = recording.diagram
+    assert diagram is not None
+    drawn = {(item.source, item.target, item.type, item.sent) for item in diagram.messages}
+    messages = tuple(
+        index
+        for index, item in enumerate(recording.messages)
+        if (item.source, item.target, item.type, item.sent) in drawn
+    )
+    steps = tuple(_find_step(step, recording) for step in diagram.steps)
+    anomaly = replace(panel.anomaly, steps=steps, messages=messages)
+    return replace(panel, anomaly=anomaly, diagram=diagram)
+
+
+def _find_step(drawn: DiagramStep, recording: Recording) -> int:
+    """Return the index of a diagram's step, or -1. Of simultaneous steps, it has the best rank."""
+    candidates = [
+        (step.rank, index)
+        for index, step in enumerate(recording.steps)
+        if step.rank and (step.time, step.node) == (drawn.time, drawn.node)
+    ]
+    return min(candidates)[1] if candidates else -1
 
 
 def _list_notes(view: ProofView, shown_count: int) -> list[str]:

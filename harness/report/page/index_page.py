@@ -34,7 +34,7 @@ from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable
-from weaklink.harness.report.page.caption import load_caption
+from weaklink.harness.report.plots.descriptions import read_description
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
@@ -128,7 +128,6 @@ class FailureCard(Struct, frozen=True):
         cause: The likely cause in a sentence, or "".
         plot: The plot that best explains the failure, if there is one.
         details: The check's message or the error, if no plot of an anomaly says as much.
-        caption: What `plot` shows, in words, for a screen on which it is too small to read.
     """
 
     group: FailureGroup
@@ -136,7 +135,12 @@ class FailureCard(Struct, frozen=True):
     cause: str
     plot: Path | None
     details: str
-    caption: Sequence[str] = ()
+
+    @property
+    def harm_plot(self) -> Path | None:
+        """The plot of what a client sees if the run continues past a violated rule."""
+        path = self.plot.with_name(f"{self.plot.stem}-harm.svg") if self.plot else None
+        return path if path and path.is_file() else None
 
 
 class LatestRunCard(Struct, frozen=True):
@@ -193,6 +197,7 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
     env.filters |= {
         "day": format_day_and_time,
         "several": pluralize,
+        "words": read_description,
         "href": partial(_format_href, results_dir),
     }
     cards_by_state: dict[str, list[FailureCard]] = {}
@@ -278,7 +283,7 @@ def _build_failure_card(group: FailureGroup, number: int) -> FailureCard:
         with suppress(UserError):
             saved = safe_read_json(group.run_dir / FAILURE_JSON_FILE, _SavedFailure)
     if group.plot:
-        return FailureCard(group, number, saved.cause, group.plot, "", load_caption(group.run_dir))
+        return FailureCard(group, number, saved.cause, group.plot, "")
 
     plot = None
     if group.run_dir and group.exit_code == EXIT_FAILED:  # Such as an outage or a crash.

@@ -35,11 +35,13 @@ from weaklink.harness.report.fault_bands import list_display_events, list_fault_
 from weaklink.harness.report.page.anomaly_panel import (
     AnomalyPanel,
     PageAnomaly,
+    add_rule_steps,
     build_anomaly_panel,
     build_failure_panel,
 )
 from weaklink.harness.report.page.node_records import NodeRecords, load_node_records
 from weaklink.harness.report.page.page_data import build_page_data, encode_page_data
+from weaklink.harness.report.plots.descriptions import read_description
 from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.swimlanes import count_observations, index_calls, list_observations
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
@@ -162,6 +164,8 @@ def write_run_page(
 
     first_proof = ProofView(run.anomalies[0], history) if run.anomalies else None
     records = load_node_records(run.directory, calls, first_proof)
+    if records.recording.diagram and panels:
+        panels[0] = add_rule_steps(panels[0], records.recording)
     name = (plan.title or plan.name) + cell_suffix
     heading = _Heading(name, sanitize_line(headline), tone)
     _write_page(run.directory, heading, history, calls, results, panels, records, plots, details)
@@ -280,7 +284,11 @@ def _write_page(
         unexplained=list(_describe_unexplained(results)),
         omissions=data.notes,
         has_recording=(directory / RECORDING_FILE).exists(),
-        plots=[(title, quote(path.relative_to(directory).as_posix())) for title, path in plots],
+        plots=[
+            (title, quote(path.relative_to(directory).as_posix()), read_description(path))
+            for title, path in plots
+        ],
+        has_picture=bool(plots) and plots[0][1].parent.name == ANOMALIES_DIR,
         # The timeline shows an anomaly's operations, but not what each replica holds.
         opens_on_charts=bool(plots) and plots[0][1].stem in (ELEMENTS_PLOT, STATES_PLOT),
         run=run,

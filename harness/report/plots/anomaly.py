@@ -25,6 +25,7 @@ from weaklink.harness.report.plots.anomaly_timeline import (
     draw_legend,
 )
 from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING, draw_cycle
+from weaklink.harness.report.plots.descriptions import describe_proof
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import Area, ShapeStyle
 from weaklink.harness.report.plots.sketch import Sketch
@@ -49,6 +50,7 @@ def plot_anomaly(
 ) -> None:
     """Plot an anomaly as an SVG file at `path`, and also as a PNG file if `png` is true."""
     sketch = Sketch(WIDTH)
+    sketch.description += describe_proof(view)
     top = _add_header(sketch, title, view)
     if view.diagram:
         sketch.height = draw_space_time(sketch, view.diagram, faults, top) + MARGIN

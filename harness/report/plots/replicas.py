@@ -127,6 +127,11 @@ def plot_elements(
         "final read returned the blue ones, and lacked the taller red ones."
     )
     _draw_header(sketch, ELEMENTS_TITLE, note)
+    for node, (present, missing) in replicas.items():
+        sketch.description.append(
+            f"{node or 'The system'} lacks {len(missing):,} of "
+            f"{len(present) + len(missing):,} acknowledged elements."
+        )
     strips = Area(_LEFT, _HEADER_HEIGHT, _RIGHT, top)
     draw_fault_strips(sketch, fault_rows, time_to_x, strips, may_truncate=False)
     for index, row in enumerate(fault_rows):

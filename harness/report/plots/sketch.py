@@ -42,11 +42,13 @@ class Sketch:
     Attributes:
         width: The width, in points.
         height: The height. Set it at the end, if it follows from the content.
+        description: Paragraphs that say in words what the plot shows.
     """
 
     def __init__(self, width: float = 0.0, height: float = 0.0) -> None:
         self.width = width
         self.height = height
+        self.description: list[str] = []
         self._background: list[Shape] = []
         self._lines: list[Shape] = []
         self._boxes: list[Shape] = []
@@ -151,7 +153,8 @@ class Sketch:
 
     def save(self, path: Path, *, png: bool = False) -> None:
         """Save the plot as SVG at `path`, and as PNG with the same stem if `png` is true."""
-        write_atomic(path, format_svg_file(self.shapes, self.width, self.height).encode())
+        svg = format_svg_file(self.shapes, self.width, self.height, self.description)
+        write_atomic(path, svg.encode())
         if png:
             from weaklink.harness.report.plots.png import render_png
 

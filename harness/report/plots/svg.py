@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from markupsafe import Markup, escape
 
 from weaklink.harness.base.file_markers import FileKind
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.report.plots.fonts import MONOSPACED_FAMILIES, PROPORTIONAL_FAMILIES
 from weaklink.harness.report.plots.shapes import (
     DASHES,
@@ -31,12 +32,19 @@ _PROPORTIONAL_FONT = ", ".join([*PROPORTIONAL_FAMILIES, "sans-serif"])
 _MONOSPACED_FONT = ", ".join([*MONOSPACED_FAMILIES, "monospace"])
 
 
-def format_svg_file(shapes: Iterable[Shape], width: float, height: float) -> str:
-    """Format a document with a white background. Its size is in points."""
+def format_svg_file(
+    shapes: Iterable[Shape], width: float, height: float, description: Iterable[str] = ()
+) -> str:
+    """Format a document with a white background. Its size is in points.
+
+    The paragraphs of its `description` are not drawn.
+    """
+    text = "\n".join(filter(None, map(sanitize_line, description)))
+    described = f"<desc>{escape(text)}</desc>\n" if text else ""
     return (
         f'<svg width="{width:g}pt" height="{height:g}pt" viewBox="0 0 {width:g} {height:g}" '
         'xmlns="http://www.w3.org/2000/svg" version="1.1">\n'
-        f"{FileKind.PLOT.comment}\n"
+        f"{FileKind.PLOT.comment}\n{described}"
         f'<rect width="{width:g}" height="{height:g}" fill="white"/>\n'
         f"{_format_content(shapes)}\n</svg>\n"
     )

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.browser import launch_browser
+from tests.support.browser import find_layout_problems, launch_browser
 from tests.support.firefox import launch_firefox
 from tests.support.recording_oracle import SimulatorTruth
 from tests.support.run_page import read_page_data
@@ -133,7 +133,25 @@ def test_logs_states_roles_and_faults_agree_at_the_violation(
             check_node(moment, node, truth.get_state(node, time))
 
     index = open_page(run_dir.parents[1] / "index.html", WIDTHS[-1])
-    check_layout(index.evaluate(READ_LAYOUT, "article"), WIDTHS[-1])
+    check_layout(index.evaluate(READ_LAYOUT, "article figcaption"), WIDTHS[-1])
+
+
+def test_steps_of_a_violated_rule_lead_to_the_timeline_and_to_the_picture(run_dir: Path) -> None:
+    diagram = read_page_data(run_dir / "report.html").recording.diagram
+    assert (diagram is None) == (run_dir.parent.name == "stale")
+    with launch_browser() as browser, browser.open(run_dir / "report.html", WIDTHS[-1]) as page:
+        links = page.locator("#proof .steps button").all()
+        for link, step in zip(links, diagram.steps if diagram else (), strict=True):
+            link.click()
+            assert page.inner_text("#details h2").endswith(f" at {step.time / 1e9:.4f} s")
+            assert page.locator(".point.selected").count() == 1
+        if diagram:
+            assert diagram.harm in page.inner_text("#proof")
+            page.get_by_text("Show the picture").click()
+            assert page.get_attribute("a:focus img", "src") == "anomalies/rule.svg"
+            assert page.locator("figure:has(:focus) figcaption p").count() == len(links) + 1
+        assert find_layout_problems(page) == []
+        assert browser.errors == []
 
 
 def check_layout(layout: dict[str, Any], width: int) -> None:

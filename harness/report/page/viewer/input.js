@@ -35,6 +35,10 @@ function handleControls(viewer) {
       viewer.update({ tab: "timeline", panel: "proof" }, "replace");
       getElement("proof").focus();
     },
+    "show-picture": () => {
+      viewer.update({ tab: "charts" });
+      findAll("#tab-charts a")[0].focus();
+    },
     copy: copyCommand,
   };
 

@@ -37,12 +37,16 @@ function findOperationSteps(run, op) {
 /**
  * Return the steps and messages of an anomaly's latest operations, the ranked steps, and those
  * that set the fields of the node on which the page opens. If the operations have messages, all
- * others are only context.
+ * others are only context. A violated rule has just those of its diagram.
  *
  * @param {Run} run
  * @param {Anomaly | undefined} anomaly
  */
 function findRelatedEvents(run, anomaly) {
+  if (anomaly?.steps.length) {
+    const steps = new Set(anomaly.steps.filter((index) => index >= 0));
+    return { steps, messages: new Set(anomaly.messages), contextMessages: new Set() };
+  }
   const indices = [anomaly?.violating_op ?? -1, ...(anomaly?.ops.slice(-MAX_FOLLOWED_OPS) ?? [])];
   const steps = new Set(listOps(run, indices).flatMap((op) => [...findOperationSteps(run, op)]));
   const opMessages = new Set(listStepMessages(run, steps));
@@ -203,7 +207,10 @@ function buildScene(run, settings) {
         // Most steps of a client only repeat its operations.
         return (
           steps.has(event.index) &&
-          (showsAll || run.nodes.has(event.lane) || Boolean(run.steps[event.index].note))
+          (showsAll ||
+            run.nodes.has(event.lane) ||
+            Boolean(anomaly?.steps.includes(event.index)) ||
+            Boolean(run.steps[event.index].note))
         );
       case "message":
         return messages.has(event.index);
@@ -222,6 +229,7 @@ function buildScene(run, settings) {
           run.data.anomalies[event.index].stuck_at === null
         );
       case "role":
+        if (anomaly?.steps.length && !settings.allMessages && !followed) return false;
         return !followed || (followed.start <= event.time && event.time <= followed.end);
       default:
         return event.kind !== "log";
@@ -274,7 +282,7 @@ function buildScene(run, settings) {
  * @param {Scene} scene
  * @returns {Span}
  */
-function chooseView({ run, settings, followed, selected, mainOps, scale }) {
+function chooseView({ run, settings, anomaly, followed, selected, mainOps, steps, scale }) {
   /** @param {number[]} times */
   function fit(times) {
     /** @type {Span} */
@@ -288,6 +296,9 @@ function chooseView({ run, settings, followed, selected, mainOps, scale }) {
       (index) => run.steps[index].time,
     );
     return fit([followed.start, followed.end, ...stepTimes]);
+  }
+  if (anomaly?.steps.length && !settings.allMessages && !settings.allOps) {
+    return fit([selected.time, ...[...steps].map((index) => run.steps[index].time)]);
   }
   if (settings.toScale && !mainOps.size) return [0, run.data.end];
   if (!settings.toScale && (!mainOps.size || settings.allMessages || settings.allOps)) {

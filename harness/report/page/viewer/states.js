@@ -44,7 +44,7 @@ function showStateTable(container, scene, nodes, peerFields) {
   if (!rows.length) return;
   const table = addHtml(container, "table");
   const head = addHtml(table, "tr");
-  addHtml(head, "th", "Afterwards");
+  addHtml(head, "th", "After");
   for (const node of nodes)
     addHtml(head, "th", node, node === scene.selected.lane ? "selected" : "");
   for (const name of rows) {

@@ -294,8 +294,12 @@ function drawPoints(drawing) {
       "data-event": event.id,
     });
     addSvg(point, "title", {}, `${event.lane} ${event.text}`);
+    const number =
+      event.kind === "step" ? (scene.anomaly?.steps.indexOf(event.index) ?? -1) + 1 : 0;
     const hasArrow = event.kind === "step" && scene.run.getInput(event.index);
-    if (isPoint && !hasArrow && lane.kind !== "other") {
+    if (number) {
+      labels.place(`step ${number}`, cx - 42, lane.y - 9, [left, right], "strong", event.id);
+    } else if (isPoint && !hasArrow && lane.kind !== "other") {
       labels.place(
         event.text,
         cx,

@@ -44,6 +44,8 @@
  * @property {number[]} ops
  * @property {Record<number, string>} op_names
  * @property {number[]} observations
+ * @property {number[]} steps
+ * @property {number[]} messages
  * @property {{process: string, start: number, end: number, label: string}[]} client_periods
  * @property {Linearization[]} linearizations
  */

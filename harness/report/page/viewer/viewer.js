@@ -204,6 +204,9 @@ function showSettings({ settings, selected, followed, foldedNodes }) {
   for (const element of findAll("[data-op]")) {
     element.classList.toggle("selected", `op-${element.dataset.op}` === selected.id);
   }
+  for (const element of findAll("#proof [data-event]")) {
+    element.classList.toggle("selected", element.dataset.event === selected.id);
+  }
   for (const element of findAll("#anomaly-number")) element.textContent = String(settings.anomaly);
   const isWide = settings.panel === "proof" && findAll("#proof > .wide:not([hidden])").length > 0;
   getElement("tab-timeline").dataset.layout = isWide ? "wide-proof" : settings.panel;

@@ -361,3 +361,13 @@ def test_run_list_can_be_opened_filtered_and_sorted_by_keyboard(
         page.get_by_role("searchbox").fill("P1 sim")
         assert seeds.all_inner_texts() == [str(seed) for seed in range(1, 90, 3)]
     assert browser.errors == []
+
+
+def test_card_of_a_violated_rule_also_shows_its_harm(tmp_path: Path) -> None:
+    run_dir = write_run(tmp_path, "a", "20270101T000000", exit_code=1, signature="rule")
+    (run_dir / "anomalies").mkdir()
+    (run_dir / "anomalies/rule.png").touch()
+    (run_dir / "anomalies/rule-harm.svg").write_text("<svg><desc>A read &lt; 3</desc></svg>")
+    page = report.write_results_index(tmp_path).read_text()
+    assert [Path(link).name for link in list_images(page)] == ["rule.png", "rule-harm.svg"]
+    assert "<p>A read &lt; 3</p>" in page
