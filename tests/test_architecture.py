@@ -86,6 +86,7 @@ IO_BOUNDARY = (
     "weaklink.harness.run.build_identity",
     "weaklink.harness.run.driving",
     "weaklink.harness.run.episode_checks",
+    "weaklink.harness.run.harm",
     "weaklink.harness.run.run_plan",
     "weaklink.harness.run.saving",
     "weaklink.harness.publishing.github_api",

@@ -105,6 +105,7 @@ class DiagramStep(Struct, frozen=True, omit_defaults=True):
         actions: Its input, and then the disk writes and messages that matter, in order.
         changes: The fields of the node's state that it changed, such as "term 2 → 3".
         is_culprit: Whether it violated the rule.
+        wrong_action: The index in `actions` of the one that did, if the rule names it.
     """
 
     time: Nanos
@@ -113,6 +114,7 @@ class DiagramStep(Struct, frozen=True, omit_defaults=True):
     actions: tuple[str, ...] = ()
     changes: tuple[str, ...] = ()
     is_culprit: bool = False
+    wrong_action: int | None = None
 
 
 class DiagramMessage(Struct, frozen=True, omit_defaults=True):

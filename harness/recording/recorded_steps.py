@@ -160,17 +160,22 @@ class ValueFormatter:
         """
         if not isinstance(value, Struct):
             return f"({self.format(value, MAX_SUMMARY_WIDTH, brief=True)})"
+        fields = _list_fields(value)
+        contents_field = _find_contents_field(type(value))
+        prefix = ""
+        if isinstance(fields.get(contents_field), Struct):
+            prefix = f"{self.summarize(fields.pop(contents_field))} in "
         texts = {
             name: f"{name}={self._format_nested(item, MAX_NESTING, brief=True)}"
-            for name, item in _list_fields(value).items()
+            for name, item in fields.items()
         }
         omitted = []
         while sum(len(text) + 2 for text in texts.values()) > MAX_SUMMARY_WIDTH:
             longest = max(texts, key=lambda name: len(texts[name]))
             del texts[longest]
             omitted = ["…"]
-        fields = ", ".join([*texts.values(), *omitted])
-        return f"{type(value).__name__}({fields.replace('… ', '…')})"
+        text = ", ".join([*texts.values(), *omitted]).replace("… ", "…")
+        return f"{prefix}{type(value).__name__}({text})"
 
     def format_state(self, fields: Mapping[str, object]) -> dict[str, str]:
         """Format the result of `NodeStateMachine.describe_state`."""

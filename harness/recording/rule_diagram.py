@@ -18,7 +18,13 @@ from weaklink.harness.base.cited_steps import CitedStep, StepAction
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.state_machine import CompactWal, Persist, PersistSnapshot, Send
+from weaklink.harness.interfaces.state_machine import (
+    CompactWal,
+    Effect,
+    Persist,
+    PersistSnapshot,
+    Send,
+)
 from weaklink.harness.recording.builder import RawRecording
 from weaklink.harness.recording.recorded_steps import (
     INVOKE,
@@ -268,7 +274,11 @@ class _DiagramBuilder:
         ]
         has_input = row.shows_input or any(m.receiving_step == index for m in messages)
         actions = [self._describe_input(index)] if has_input else []
-        actions += self._describe_effects(step, row, sent)
+        wrong_action = None
+        for effect, text in self._describe_effects(step, row, sent):
+            if index == self._culprit and effect == self._error.effect and wrong_action is None:
+                wrong_action = len(actions)
+            actions.append(text)
         claims = list(row.claims)
         blamed = [message for message in sent if self._is_blamed(message)]
         if blamed or not claims:
@@ -280,6 +290,7 @@ class _DiagramBuilder:
             tuple(actions),
             truncate_list(changes, _MAX_CHANGES),
             is_culprit=index == self._culprit,
+            wrong_action=wrong_action,
         )
 
     def _describe_input(self, index: int) -> str:
@@ -292,25 +303,28 @@ class _DiagramBuilder:
 
     def _describe_effects(
         self, step: RecordedStep, row: _Row, sent: Sequence[RecordedMessage]
-    ) -> Iterator[str]:
-        """Describe the disk writes and the drawn messages of a step, in the order of execution."""
+    ) -> Iterator[tuple[Effect, str]]:
+        """Yield the disk writes and the drawn messages of a step in order, each with its text."""
         writes = [effect for effect in row.effects if isinstance(effect, _DISK_WRITES)]
         if step is self._steps[self._culprit] or not writes:
             writes += _list_writes(step)[:_MAX_WRITES]
         unlisted = {(message.target, id(message)): message for message in sent}
         for effect in step.effects:
             if isinstance(effect, _DISK_WRITES) and effect in writes:
-                yield f"writes {self._formatter.summarize(effect.record)}"
+                yield effect, f"writes {self._formatter.summarize(effect.record)}"
             copies = [key for key, m in unlisted.items() if effect == Send(m.target, m.payload)]
             for message in [unlisted.pop(key) for key in copies][:1]:
                 text = f"sends {self._formatter.summarize(message.payload)} to {message.target}"
                 if message.outcome is MessageOutcome.DROPPED:
                     text += f", which is lost ({message.reason})"
-                yield self._formatter.redact(text)
+                yield effect, self._formatter.redact(text)
 
     def _summarize(self, index: int, sent: Sequence[RecordedMessage], *, is_sender: bool) -> str:
         """Say what a step did, in a few words, if no citation does."""
         step = self._steps[index]
+        wrong = self._error.effect
+        if index == self._culprit and isinstance(wrong, _DISK_WRITES):
+            return f"writes {type(wrong.record).__name__} to its disk"
         if step.kind == START:
             has_run = any(earlier.node == step.node for earlier in self._steps[:index])
             return "restarts" if has_run else "starts"

@@ -12,6 +12,7 @@ from typing import Any
 from unittest import mock
 
 from tests.support.figure_geometry import find_layout_flaws, paint_sketch
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.plots.shapes import PolygonShape, TextShape
 from weaklink.harness.report.plots.sketch import Sketch
@@ -20,6 +21,7 @@ from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 
 MAX_ARROWS = 15
+_FAILURES = (NoteCode.TRACE_FAILED, NoteCode.REPORT_FAILED, NoteCode.NONDETERMINISTIC_RUN)
 
 
 def run_and_check_picture(plan: Plan, results_dir: Path) -> tuple[Path, list[str]]:
@@ -34,7 +36,7 @@ def run_and_check_picture(plan: Plan, results_dir: Path) -> tuple[Path, list[str
     with mock.patch.object(Sketch, "save", save_and_keep):
         result = run_plan(plan, RunOptions(results_dir=results_dir))
     assert result.directory is not None
-    flaws = [note.message for note in result.notes if note.code.endswith("-failed")]
+    flaws = [note.message for note in result.notes if note.code in _FAILURES]
     path = find_first_plot(result.directory)
     if path is None:
         return result.directory, [*flaws, "there is no picture"]

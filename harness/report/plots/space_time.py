@@ -39,6 +39,7 @@ _TIME_FONT = Font(10, MUTED_COLOR)
 _CLAIM_FONT = Font(13.5, weight="bold")
 _CULPRIT_FONT = Font(13.5, RED, "bold")
 _ACTION_FONT = Font(10.5, MUTED_COLOR)
+_WRONG_ACTION_FONT = Font(10.5, RED)
 _CHANGE_FONT = Font(10.5, "#7A4B00", "bold")
 _FAULT_FONT = Font(11.5)
 _STATE_FONT = Font(10.5)
@@ -124,8 +125,9 @@ class _SpaceTimePlot:
             y = self._add_text(f"{claim} ✗", _CULPRIT_FONT, top)
         else:
             y = self._add_text(claim, _CLAIM_FONT, top)
-        for action in step.actions:
-            y = self._add_text(action, _ACTION_FONT, y, 20)
+        for position, action in enumerate(step.actions):
+            font = _WRONG_ACTION_FONT if position == step.wrong_action else _ACTION_FONT
+            y = self._add_text(f"then {action}" if position else action, font, y, 20)
         if step.changes:
             y = self._add_text(" · ".join(step.changes), _CHANGE_FONT, y, 20)
         if step.is_culprit:

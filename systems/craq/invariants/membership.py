@@ -140,7 +140,8 @@ class MembershipRules:
         if self.lease_expiry == _NO_LEASE:
             problem = "it has had no lease since it started"
         else:
-            problem = f"its lease expired {format_duration(now - self.lease_expiry)} earlier"
+            delay = format_duration(now - self.lease_expiry)
+            problem = f"its lease, which counts from its request, expired {delay} earlier"
         raise InvariantViolationError(
             f"{self.node} {action}, but {problem}",
             code="craq-serving-without-lease",

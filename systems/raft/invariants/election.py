@@ -162,7 +162,8 @@ class CandidateRules:
         if not is_majority(config, voters):
             raise InvariantViolationError(
                 f"{raft.node_id} became the leader of term {raft.term} with the votes of "
-                f"{sorted(voters)}, which are no majority of {sorted(config.voters)}",
+                f"{' '.join(sorted(voters))}, which are no majority of "
+                f"{' '.join(sorted(config.voters))}",
                 code="raft-votes-miscounted",
                 node=raft.node_id,
                 steps=[

@@ -43,7 +43,11 @@ class EnrollmentRules:
         """Check that a node confirms only an ID that it has synced, and can vouch for."""
         disk = self._disk
         can_vouch = disk.identity.kind != JOINER or not disk.term
-        if reply.disk_id and not (can_vouch and reply.disk_id == disk.peer_disk_ids.get(peer)):
+        if reply.disk_id and peer not in disk.peer_disk_ids:
+            raise self._make_error(
+                f"confirmed a disk of {peer} before it had synced that disk's ID"
+            )
+        if reply.disk_id and not (can_vouch and reply.disk_id == disk.peer_disk_ids[peer]):
             raise self._make_error(f"confirmed a disk of {peer} that may not be its first")
 
     def _make_error(self, problem: str) -> InvariantViolationError:

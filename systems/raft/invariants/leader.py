@@ -153,7 +153,8 @@ class LeaderRules:
         holders = sorted(node for (node, _), last in self._match_indexes.items() if last >= index)
         raise InvariantViolationError(
             f"{disk.node} committed entry {index} without a majority of "
-            f"{sorted(disk.config.voters)}: the followers that acknowledged it are {holders}",
+            f"{' '.join(sorted(disk.config.voters))}: the followers that acknowledged it are "
+            f"{' '.join(holders) or 'none'}",
             code="raft-commit-without-majority",
             node=disk.node,
             steps=[

@@ -276,19 +276,7 @@ class RaftMonitor:
             or len(log.entries) != len(disk.entries)
             or (log.entries and log.entries[-1].term != disk.last_term)
         ):
-            template = "term {}, the vote {}, a snapshot up to {} and a log up to {} of term {}"
-            in_memory = template.format(
-                raft.term, raft.voted_for, log.snapshot_index, log.last_index, log.last_term
-            )
-            synced = template.format(
-                disk.term, disk.voted_for, disk.snapshot_index, disk.last_index, disk.last_term
-            )
-            raise InvariantViolationError(
-                f"{self.node} has {in_memory}, but its disk has {synced}",
-                code="raft-state-not-synced",
-                node=self.node,
-                steps=[disk.cite_term(), disk.cite_log_end()],
-            )
+            raise self._make_unsynced_state_error()
         config = raft.config_log.current
         if config is not disk.config and config != disk.config:
             raise InvariantViolationError(
@@ -301,6 +289,30 @@ class RaftMonitor:
                     cite.entry(self.node, disk.config.index),
                 ],
             )
+
+    def _make_unsynced_state_error(self) -> InvariantViolationError:
+        raft = self.replica.raft
+        disk = self.disk
+        if (raft.term, raft.voted_for) != (disk.term, disk.voted_for):
+            template = "term {} and a vote for {}"
+            in_memory = template.format(raft.term, raft.voted_for or "nobody")
+            synced = template.format(disk.term, disk.voted_for or "nobody")
+            steps = [disk.cite_term()]
+        elif raft.log.snapshot_index != disk.snapshot_index:
+            in_memory = f"a snapshot up to entry {raft.log.snapshot_index}"
+            synced = f"one up to entry {disk.snapshot_index}"
+            steps = [cite.snapshot(self.node, disk.snapshot_index)]
+        else:
+            template = "a log up to entry {} of term {}"
+            in_memory = template.format(raft.log.last_index, raft.log.last_term)
+            synced = template.format(disk.last_index, disk.last_term)
+            steps = [disk.cite_log_end(), cite.entry(self.node, raft.log.last_index)]
+        return InvariantViolationError(
+            f"{self.node} has {in_memory} in its memory, but its disk has {synced}",
+            code="raft-state-not-synced",
+            node=self.node,
+            steps=steps,
+        )
 
     # --- commits
 

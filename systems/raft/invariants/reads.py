@@ -83,14 +83,16 @@ class ReadRules:
                     cite.commit(node, index),
                 ],
             )
+        problem = "with a lease, or with a majority's replies to a heartbeat sent after it arrived"
         for step, read_index in reversed(self._confirmations):
             if step < arrival_step:
                 break
             if read_index <= index:
                 return
+            problem = f"for a state before entry {read_index}, the read index or first of its term"
         raise InvariantViolationError(
             f"{node} answered {description} as of entry {index}, which no leader had confirmed "
-            "with a commit in its term, and with a lease or a heartbeat sent after it arrived",
+            f"{problem}",
             code="raft-unconfirmed-read",
             node=node,
             steps=[
