@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from weaklink.checker.proof.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.random_plans import generate_standard_plan
@@ -17,8 +18,10 @@ _TIME_REMEDY = "Increase --max-time, or omit it: the default time begins after t
 class StandardTests:
     """The standard tests of a search.
 
-    Each live base plan gets one. The guarantees of a database share one for each workload, because
-    a workload decides what the test can see.
+    Each live base plan gets one. The guarantees of an adapter share one for each workload, because
+    a workload decides what the test can see. Those of a built-in database share a single one, on
+    the most nodes: a released database rarely has ordinary bugs, and five tests would take longer
+    than the search. The seeds decide which workload it has.
 
     Args:
         base_plans: The base plans of the search.
@@ -32,9 +35,11 @@ class StandardTests:
         self.plans: dict[int, Plan] = {}
         self._results: dict[int, RunResult] = {}
         covered = set()
-        for index, seed in seeds.items():
+        for index in sorted(seeds, key=lambda index: -base_plans[index].nodes):
             base = base_plans[index]
-            subject = (base.path, base.workload.name)
+            seed = seeds[index]
+            is_adapter = is_import_path(base.system.name)
+            subject = (base.path, base.workload.name if is_adapter else "")
             if subject in covered and may_declare_guarantees(str(base.path)):
                 continue
             if plan := generate_standard_plan(base_plans, seed):

@@ -10,11 +10,14 @@ from typing import Any
 import pytest
 
 import weaklink
+from tests.unit.harness.search.random_plans.test_live_plans import UndeclaredStore
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.interfaces.external_settings import ExternalCapabilities
+from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
@@ -68,12 +71,33 @@ def test_simulations_and_listed_operations_have_no_standard_test(keys: dict[str,
 
 
 @pytest.mark.slow
-def test_guarantees_share_one_standard_test_for_each_workload() -> None:
-    bases = load_base_plans(["redis"], PlanOverrides()).plans
+def test_guarantees_of_a_database_share_one_standard_test_with_replicas() -> None:
+    (plan,) = list_standard_tests("redis")
+    assert plan.nodes > 1
+
+
+@weaklink.plugin
+class StoreWithGuarantees(UndeclaredStore):
+    supports = frozenset({"read", "write", "add", "elements"})
+    capabilities = ExternalCapabilities(
+        guarantees=(
+            Guarantee(workload="register"),
+            Guarantee(name="one-key", workload="register", workload_options={"keys": 1}),
+            Guarantee(workload="set"),
+        )
+    )
+
+
+@pytest.mark.slow
+def test_guarantees_of_an_adapter_share_one_standard_test_for_each_workload() -> None:
+    plans = list_standard_tests(f"{__name__}:StoreWithGuarantees")
+    assert sorted(plan.workload.name for plan in plans) == ["register", "set"]
+
+
+def list_standard_tests(name: str) -> list[Any]:
+    bases = load_base_plans([name], PlanOverrides()).plans
     seeds = {choose_base_index(bases, seed): seed for seed in range(len(bases))}
-    workloads = [plan.workload.name for plan in StandardTests(bases, seeds).plans.values()]
-    assert sorted(workloads) == sorted({base.workload.name for base in bases})
-    assert len(workloads) < len(bases)
+    return list(StandardTests(bases, seeds).plans.values())
 
 
 @pytest.mark.parametrize(
