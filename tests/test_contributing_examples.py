@@ -1,4 +1,4 @@
-"""The examples of new components in CONTRIBUTING.md work as printed."""
+"""The examples of new components in docs/extending.md work as printed."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from weaklink.systems.databases.etcd.server import EtcdSystem
 
 
 def read_code_blocks(heading: str) -> list[str]:
-    page = (ROOT / "CONTRIBUTING.md").read_text()
+    page = (ROOT / "docs/extending.md").read_text()
     section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
 
@@ -59,7 +59,7 @@ def run_printed_test(source: str) -> None:
 
 
 def test_fault_needs_only_a_module_and_a_catalog_entry(monkeypatch: pytest.MonkeyPatch) -> None:
-    source, entry, test = read_code_blocks("Adding a fault")
+    source, entry, test = read_code_blocks("Add a fault")
     install_module(source, monkeypatch)
     namespace = dict(vars(catalog))
     exec(entry, namespace)
@@ -79,7 +79,7 @@ def test_fault_needs_only_a_module_and_a_catalog_entry(monkeypatch: pytest.Monke
 def test_workload_needs_only_a_module_a_registration_and_two_rows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    source, registration, subject_row, outcomes_row = read_code_blocks("Adding a workload")
+    source, registration, subject_row, outcomes_row = read_code_blocks("Add a workload")
     install_module(source, monkeypatch)
     name, import_path = re.findall(r'"(.+?)"', registration)
     monkeypatch.setitem(workloads.REGISTRY.import_paths, name, import_path)
@@ -101,7 +101,7 @@ def test_workload_needs_only_a_module_a_registration_and_two_rows(
 def test_model_needs_only_a_module_and_a_registration(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    source, registration, test, *_ = read_code_blocks("Adding a model")
+    source, registration, test, *_ = read_code_blocks("Add a model")
     (model,) = eval(registration, {"max_register": install_module(source, monkeypatch)})
     monkeypatch.setitem(MODELS, model.name, model)
 
@@ -114,7 +114,7 @@ def test_model_needs_only_a_module_and_a_registration(
 def test_graph_of_a_model_needs_only_a_module_and_a_registration(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    model_source, *_, source, registration = read_code_blocks("Adding a model")
+    model_source, *_, source, registration = read_code_blocks("Add a model")
     model = install_module(model_source, monkeypatch).MaxRegisterModel
     monkeypatch.setitem(MODELS, model.name, model)
     writes = [ok_op(0, 1, 0, "write", 5), ok_op(2, 3, 0, "write", 3)]
@@ -131,7 +131,7 @@ def test_graph_of_a_model_needs_only_a_module_and_a_registration(
 
 
 def test_task_and_spelling_need_only_an_entry(monkeypatch: pytest.MonkeyPatch) -> None:
-    function, task, spelling = read_code_blocks("Adding a task or a spelling")
+    function, task, spelling = read_code_blocks("Add a task or a spelling")
     namespace = dict(vars(etcd_tasks))
     exec(function, namespace)
     monkeypatch.setattr(EtcdSystem, "tasks", (*etcd_tasks.TASKS, eval(task, namespace)))

@@ -1,7 +1,7 @@
 """Workloads: the operations that clients run, and the checkers for their histories.
 
 A name means the same test on every system. A system can run a workload if it supports its
-operations. CONTRIBUTING.md shows how to add one, in "Adding a workload".
+operations. docs/extending.md shows how to add one.
 
 Build one with `REGISTRY[name](options, nodes=..., rng=...)`. The lookup imports its module.
 """

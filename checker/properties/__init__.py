@@ -3,6 +3,15 @@
 `WORKLOAD_CHECKERS` maps Jepsen's names to "module:class" references, which are imported on demand.
 `set` and `counter` are also the names of models in `checker/models`, which check the stronger
 property of linearizability. Use `jepsen:set` and `jepsen:counter` to select the workloads.
+
+Write a new checker only if no model states the guarantee. counter.py is a short example:
+
+- Subclass `IndependentChecker`, and add the class to `OTHER_CHECKERS` and to docs/models.md.
+- Report a `Violation` with the calls that prove it, a cycle from `ProofBuilder`, and a rule such as
+  `FindingCode.LOST_UPDATE.rule`, whose `reword` adapts the headline.
+- An `unknown_reason` on one key makes the whole check unknown, so give none for an unused key.
+- Handle and test all three outcomes. An indeterminate call may take effect at any later time, even
+  after its client's next write, or never.
 """
 
 from __future__ import annotations

@@ -135,7 +135,13 @@ def define_composite_fault(
 ) -> FaultDefinition:
     """Define a built-in fault that combines existing actions, and heals by undoing them.
 
-    CONTRIBUTING.md has an example, in "Adding a fault".
+    docs/extending.md has an example. Kills, power failures, pauses, link and clock faults, and slow
+    or full disks can be undone. The fault counts as applied if the driver applies any action, even
+    if no message or write is affected. Summaries show every node that the actions touch.
+
+    If that is not enough, if plots must distinguish the fault, or if `fuzz` should choose it, write
+    a nemesis class as in process.py instead. Give its `FaultType` a `kind` and operations of its
+    own, and declare whether each bundled system tolerates it.
 
     Args:
         name: The fault's name in reports.
