@@ -1,6 +1,6 @@
 """Write the tables of verdict codes in codes.md, from the table of rules.
 
-The headings and the paragraphs between the tables are written by hand. Each table keeps its first
+The headings and the paragraphs between the tables are not generated. Each table keeps its first
 code, and lists the codes from there up to the first code of the next table.
 """
 
