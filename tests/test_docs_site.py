@@ -173,10 +173,18 @@ KEYS = "| Key | Text |\n|---|---|"
 LONG_TEXT = " ".join(["word"] * 20)
 
 
+def test_section_without_a_common_row_says_so() -> None:
+    sections = "".join(f"\n### {name}\n\n{KEYS}\n| x | 1 |\n" for name in "abcd")
+    page = move_common_rows(f"\n## As\n{sections}\n### e\n\n{KEYS}\n| y | 2 |\n\n## C", "As")
+    assert page.count("| x | 1 |") == page.count("It does not have") == 1
+    assert page.endswith("| y | 2 |\n\nIt does not have x.\n\n## C")
+
+
 def test_rows_of_all_sections_move_to_their_chapter() -> None:
     page = f"\n## As\n\n### A\n\n{KEYS}\n| x | 1 |\n| y | 1 |\n\n### B\n\n{KEYS}\n| x | 1 |\n\n## C"
     assert move_common_rows(page, "As") == (
-        f"\n## As\n\nAll as have these keys:\n\n{KEYS}\n| x | 1 |\n\n"
+        "\n## As\n\nAll as have these keys, unless their section says otherwise:\n\n"
+        f"{KEYS}\n| x | 1 |\n\n"
         f"### A\n\n{KEYS}\n| y | 1 |\n\n### B\n\nIt has no keys of its own.\n\n## C"
     )
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 # The title of a table's first column -> what the table lists. Other tables stay complete.
 _CONTENTS = {
@@ -14,11 +14,14 @@ _CONTENTS = {
 }
 # Rows with fewer words than this are quicker to read again than to look up.
 _MIN_SHARED_WORDS = 20
+_COMMON_FRACTION = 0.8  # A row that this many tables of a chapter have is printed only once.
 _TABLE = re.compile(r"^\|.*(?:\n\|.*)+", re.MULTILINE)
 
 
 def move_common_rows(markdown: str, chapter: str) -> str:
-    """Move the rows that all tables of a chapter have to the end of its introduction.
+    """Move the rows that nearly all tables of a chapter have to the end of its introduction.
+
+    A section whose table lacks one of these rows says so.
 
     Args:
         markdown: The page.
@@ -27,14 +30,21 @@ def move_common_rows(markdown: str, chapter: str) -> str:
     start = markdown.index("\n### ", markdown.index(f"\n## {chapter}\n"))
     end = markdown.index("\n## ", start)
     tables = [table.splitlines() for table in _TABLE.findall(markdown[start:end])]
-    header, rows = tables[0][:2], tables[0][2:]
-    common = [row for row in rows if all(row in table for table in tables)]
+    header = tables[0][:2]
+    counts = Counter(row for table in tables for row in table[2:])
+    common = [row for row, count in counts.items() if count >= _COMMON_FRACTION * len(tables)]
 
     def remove_common(table: re.Match[str]) -> str:
-        others = [row for row in table[0].splitlines()[2:] if row not in common]
-        return "\n".join([*header, *others]) if others else "It has no keys of its own."
+        rows = table[0].splitlines()[2:]
+        others = [row for row in rows if row not in common]
+        text = "\n".join([*header, *others]) if others else "It has no keys of its own."
+        names = set(map(_get_name, rows))
+        if missing := [name for name in map(_get_name, common) if name not in names]:
+            text += f"\n\nIt does not have {', '.join(missing)}."
+        return text
 
-    introduction = "\n".join(["", f"All {chapter.lower()} have these keys:", "", *header, *common])
+    lead = f"All {chapter.lower()} have these keys, unless their section says otherwise:"
+    introduction = "\n".join(["", lead, "", *header, *common])
     sections = _TABLE.sub(remove_common, markdown[start:end])
     return f"{markdown[:start]}{introduction}\n{sections}{markdown[end:]}"
 
