@@ -152,6 +152,7 @@ class SpaceTimeDiagram(Struct, frozen=True, omit_defaults=True):
         steps: The steps in time order.
         messages: The messages that they sent or handled.
         states: The named fields of the main nodes' states at the violation.
+        difference: How the data of two replicas differs after the same log entry, if it does.
         harm: A sentence about what the clients saw when the run continued.
     """
 
@@ -160,6 +161,7 @@ class SpaceTimeDiagram(Struct, frozen=True, omit_defaults=True):
     steps: tuple[DiagramStep, ...]
     messages: tuple[DiagramMessage, ...] = ()
     states: dict[str, dict[str, str]] = {}
+    difference: str = ""
     harm: str = ""
 
     def __post_init__(self) -> None:

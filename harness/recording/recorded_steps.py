@@ -166,7 +166,7 @@ class ValueFormatter:
         if isinstance(fields.get(contents_field), Struct):
             prefix = f"{self.summarize(fields.pop(contents_field))} in "
         texts = {
-            name: f"{name}={self._format_nested(item, MAX_NESTING, brief=True)}"
+            name: f"{name}={self._format_nested(_name_zxid(name, item), MAX_NESTING, brief=True)}"
             for name, item in fields.items()
         }
         omitted = []

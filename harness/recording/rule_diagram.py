@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from weaklink.checker.proof.exhibits import DiagramMessage, DiagramStep, SpaceTimeDiagram
 from weaklink.harness.base.cited_steps import CitedStep, StepAction
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import (
@@ -46,6 +46,7 @@ _MAX_OWN_MESSAGES = 3  # Of a step for which no message is named.
 _MAX_WRITES = 2
 _MAX_CHANGES = 5
 _MAX_STATES = 3
+_LONG_DELAY = 50 * MS
 _DISK_WRITES = (Persist, PersistSnapshot, CompactWal)
 
 
@@ -117,6 +118,8 @@ class _DiagramBuilder:
             self._add_recent_activity()
         if culprit.cause is not None and culprit.cause not in self._rows:
             self._add_sender(self._culprit)
+        if (original := self._find_original(self._culprit)) is not None:
+            self._add_row(original)
         for index in islice(self._find_restarts(), _MAX_RESTARTS):
             self._add_row(index)
 
@@ -134,6 +137,20 @@ class _DiagramBuilder:
         step = self._steps[index]
         if step.cause is not None:
             self._add_row(step.cause, effects=[Send(step.node, step.input)], shows_input=False)
+
+    def _find_original(self, index: int) -> int | None:
+        """Return the step that handled the first copy, if the step `index` handled a duplicate."""
+        step = self._steps[index]
+        if step.cause is None:
+            return None
+        sent = Send(step.node, step.input)
+        if _list_sends(self._steps[step.cause]).count(sent) > 1:  # The network did not copy it.
+            return None
+        for earlier in range(step.cause, index):
+            other = self._steps[earlier]
+            if other.cause == step.cause and Send(other.node, other.input) == sent:
+                return earlier
+        return None
 
     def _add_cited(self, citation: CitedStep) -> None:
         indices = range(len(self._steps))
@@ -296,7 +313,11 @@ class _DiagramBuilder:
     def _describe_input(self, index: int) -> str:
         step = self._steps[index]
         if step.kind == MESSAGE:
-            return f"gets {self._formatter.summarize(step.input)} from {step.source}"
+            text = f"gets {self._formatter.summarize(step.input)} from {step.source}"
+            if self._find_original(index) is not None:
+                text += ", as a duplicate"
+            delay = 0 if step.cause is None else step.time - self._steps[step.cause].time
+            return f"{text}, {format_duration(delay)} late" if delay >= _LONG_DELAY else text
         if step.kind == START and step.input:
             return f"reads its disk, which ends with {self._formatter.summarize(step.input[-1])}"
         return self._describer.describe_input(step)

@@ -57,7 +57,8 @@ def _continue(run_dir: Path, run: FinishedRun, imports_plugins: bool) -> str:
     continued = run_and_record(plan, test, None, enforce_deadline)
     suite, other_results = start_checks(continued)
     results: dict[str, CheckResult] = suite.explain() | other_results
-    violations = _select_violations(compare_all_with_expected(results, plan))
+    outcomes = compare_all_with_expected(results, plan)
+    violations = _select_violations(outcomes)
     for name, outcome in violations.items():
         if anomalies := results[name].anomalies:
             report.write_harm_plot(run_dir, continued.history, name, anomalies[0])
@@ -67,9 +68,11 @@ def _continue(run_dir: Path, run: FinishedRun, imports_plugins: bool) -> str:
     for name, outcome in violations.items():
         failure = describe_outcome(name, outcome)
         return f"If the run continues, it fails otherwise: {failure}. {_HOW_TO_CONTINUE}"
-    if continued.driver_result.stop_reason or not suite.results:
+    if continued.driver_result.stop_reason:
         return "Unknown, because the run does not finish if it continues."
-    return "No client noticed in this run, even when it continued to its end."
+    unknown = [name for name, outcome in outcomes.items() if outcome.verdict == Verdict.UNKNOWN]
+    caveat = f" These checks then had no verdict: {', '.join(unknown)}." if unknown else ""
+    return f"No client noticed in this run, even when it continued to its end.{caveat}"
 
 
 def _select_violations(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:

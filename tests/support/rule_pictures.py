@@ -84,7 +84,7 @@ def _is_step(recording: dict[str, Any], index: int, drawn: dict[str, Any]) -> bo
     received = [messages[step["message"]]] if "message" in step else []
     sent = [message for message in messages if message.get("sending_step") == index]
     for action in drawn.get("actions", ()):
-        if found := re.fullmatch(r"gets (.*) from (\S+)", action):
+        if found := re.fullmatch(r"gets (.*) from ([^\s,]+)(, .*)?", action):
             is_recorded = any(m["type"] in found[1] and m["source"] == found[2] for m in received)
         elif found := re.fullmatch(r"sends (.*\)) to ([^\s,]+)(, which is lost .*)?", action):
             is_recorded = any(m["type"] in found[1] and m["target"] == found[2] for m in sent)
@@ -130,7 +130,9 @@ def _find_undrawn(recording: dict[str, Any], sketch: Sketch, arrow_count: int) -
     """Compare the picture's numbered rows and arrows with the diagram."""
     diagram = recording["diagram"]
     texts = [shape for shape in sketch.shapes if isinstance(shape, TextShape)]
-    rows = [re.match(r"\d+\. (\S+) ", text.text) for text in texts if text.font.weight == "bold"]
+    rows = [
+        re.match(r"(?:✗ )?\d+\. (\S+) ", text.text) for text in texts if text.font.weight == "bold"
+    ]
     flaws = []
     if [row[1] for row in rows if row] != [step["node"] for step in diagram["steps"]]:
         flaws.append("its rows are not the diagram's steps")

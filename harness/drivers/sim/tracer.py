@@ -128,6 +128,8 @@ def replay_with_trace(
     if has_ended:  # A later difference is only its consequence.
         all_samples = [sample for sample in all_samples if sample.time <= steps[origin].time]
     chosen, divergence = _trace_divergence(steps, all_samples, chosen, claims, formatter)
+    if diagram and (conflict := find_first_conflict(all_samples)):
+        diagram = replace(diagram, difference=describe_conflict(*conflict, formatter))
     if divergence:
         focus = replace(focus, origin=divergence.time)
     recording = build_recording(raw, focus, formatter, chosen)

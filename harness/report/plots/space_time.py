@@ -26,7 +26,7 @@ from weaklink.harness.report.plots.shapes import DASHES, Area, Point, ShapeStyle
 from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 
-_MAX_FAULT_ROWS = 4
+_MAX_FAULT_ROWS = 3
 _MAX_OTHER_FAULTS = 4
 _LANES_LEFT = 104.0
 _MAX_LANE_WIDTH = 76.0
@@ -122,7 +122,7 @@ class _SpaceTimePlot:
         self._step_ys.append(center)
         claim = f"{number + 1}. {step.node} {step.claim}"
         if step.is_culprit:
-            y = self._add_text(f"{claim} ✗", _CULPRIT_FONT, top)
+            y = self._add_text(f"✗ {claim}", _CULPRIT_FONT, top)
         else:
             y = self._add_text(claim, _CLAIM_FONT, top)
         for position, action in enumerate(step.actions):
@@ -213,6 +213,8 @@ class _SpaceTimePlot:
             (f"{node} afterwards:", " · ".join(f"{name} {value}" for name, value in state.items()))
             for node, state in self._diagram.states.items()
         ]
+        if self._diagram.difference:
+            lines.append(("The difference:", self._diagram.difference))
         if self._other_faults:
             labels = list(dict.fromkeys(fault.label for fault in self._other_faults))
             if len(labels) > _MAX_OTHER_FAULTS:
@@ -234,6 +236,7 @@ def _select_faults(
     """Return the faults that get a row, in order, and the others of the diagram's period.
 
     A row goes to the latest faults that hit a node after its first step, except background ones.
+    Those that hit the node that broke the rule come first.
     """
     start = min(diagram.steps[0].time, *(message.sent for message in diagram.messages), 1 << 62)
     end = diagram.steps[-1].time
@@ -241,9 +244,11 @@ def _select_faults(
     direct = []
     for fault in active:
         nodes = {step.node for step in diagram.steps if step.time <= fault.end}
-        if not fault.type.is_background and (not fault.nodes or nodes.intersection(fault.nodes)):
+        if not fault.type.is_background and (nodes.intersection(fault.nodes) or fault.groups):
             direct.append(fault)
-    rows = sorted(direct, key=lambda fault: fault.onset)[-_MAX_FAULT_ROWS:]
+    culprits = {step.node for step in diagram.steps if step.is_culprit}
+    direct.sort(key=lambda fault: (not culprits.isdisjoint(fault.nodes), fault.onset))
+    rows = sorted(direct[-_MAX_FAULT_ROWS:], key=lambda fault: fault.onset)
     return rows, [fault for fault in active if fault not in rows]
 
 

@@ -25,7 +25,7 @@ from weaklink.systems.craq.cluster_config import (
     key_to_slot,
 )
 from weaklink.systems.craq.invariants import cite
-from weaklink.systems.craq.invariants.cite import describe_entry
+from weaklink.systems.craq.invariants.cite import describe_entry, describe_layout
 from weaklink.systems.craq.invariants.manager import ManagerMonitor
 from weaklink.systems.craq.invariants.replica import ReplicaMonitor
 from weaklink.systems.craq.invariants.versions import KeyVersionInvariant
@@ -111,9 +111,12 @@ class ChainInvariants(StepChecker):
                 if known is None:
                     self._check_new_layout(node.layout)
                 elif known is not node.layout and known != node.layout:
-                    summary = f"two layouts have version {known.version}"
+                    first, second = describe_layout(known), describe_layout(node.layout)
+                    if first == second:
+                        first, second = str(known), str(node.layout)
                     raise InvariantViolationError(
-                        f"{summary}; they are {known} and {node.layout}",
+                        f"two layouts have version {known.version}; {node.node_id} has {second}, "
+                        f"but another node had {first}",
                         code="craq-layout-conflict",
                         steps=[
                             cite.announcement(None, known),
@@ -135,7 +138,7 @@ class ChainInvariants(StepChecker):
         members = [node for config in layout.chains for node in config.nodes]
         if len(set(members)) < len(members):
             raise InvariantViolationError(
-                f"a node is in two chains: {layout}",
+                f"a node is in two chains: {describe_layout(layout)}",
                 code="craq-chains-overlap",
                 steps=self._cite_change(layout),
             )
@@ -143,7 +146,8 @@ class ChainInvariants(StepChecker):
             staying = set(config.nodes) - set(layout.removed)
             if not config.nodes or len(staying) > layout.target_lengths[chain_id]:
                 raise InvariantViolationError(
-                    f"chain {chain_id} is empty or longer than its target length: {layout}",
+                    f"chain {chain_id} is empty or longer than its target length of "
+                    f"{layout.target_lengths[chain_id]}: {describe_layout(layout)}",
                     code="craq-chain-length",
                     steps=self._cite_change(layout),
                 )
@@ -293,7 +297,7 @@ class ChainInvariants(StepChecker):
         num_committed = len(committed)
         if len(log) < num_committed:
             raise InvariantViolationError(
-                f"{node.node_id}, {node.position.role} of epoch {node.epoch}, has lost "
+                f"{node.node_id}, {node.position.role} of epoch {node.epoch}, lacks the "
                 f"committed entries {len(log) + 1} to {num_committed}",
                 code="craq-committed-entry-lost",
                 node=node.node_id,
@@ -510,12 +514,12 @@ class SlotOwnershipChecker:
             for request in takeover.completed_requests
         }
         for label, expected, actual in (
-            ("keys", handed_over.keys, keys),
-            ("requests", handed_over.last_request_ids, request_ids),
+            ("the version and value of key {}", handed_over.keys, keys),
+            ("the last request of {}", handed_over.last_request_ids, request_ids),
         ):
             if expected != actual:
                 raise InvariantViolationError(
-                    f"migration {migration_id}: {_describe_difference(label, expected, actual)}",
+                    f"in migration {migration_id}, {_describe_difference(label, expected, actual)}",
                     code="craq-migration-mismatch",
                     steps=[
                         cite.migration(None, migration_id, SlotHandover),
@@ -524,16 +528,14 @@ class SlotOwnershipChecker:
                 )
 
 
-def _describe_difference(label: str, expected: Mapping[Any, Any], actual: Mapping[Any, Any]) -> str:
-    """Describe how a migration's received data (`actual`) differs from the data sent.
-
-    `label` names the data: "keys" or "requests".
-    """
-    lost = {key: value for key, value in expected.items() if actual.get(key) != value}
-    unexpected = {key: value for key, value in actual.items() if expected.get(key) != value}
+def _describe_difference(
+    template: str, sent: Mapping[Any, Any], received: Mapping[Any, Any]
+) -> str:
+    """Describe the first item that a migration changed. `template` names an item, given its key."""
+    key = next(key for key in (*sent, *received) if sent.get(key) != received.get(key))
     return (
-        f"{label} that the source handed over but the target did not receive unchanged: {lost}; "
-        f"received instead: {unexpected}"
+        f"the source chain handed over {sent.get(key, 'nothing')} as {template.format(key)}, but "
+        f"the target chain received {received.get(key, 'nothing')}"
     )
 
 

@@ -132,7 +132,8 @@ def neighbor_log(node: NodeId) -> CitedStep:
     )
 
 
-def _describe_layout(layout: ClusterLayout) -> str:
+def describe_layout(layout: ClusterLayout) -> str:
+    """Return a one-line description of a layout's chains."""
     chains = (f"{chain.describe_nodes()} in epoch {chain.epoch}" for chain in layout.chains)
     return f"layout {layout.version} ({'; '.join(chains)})"
 
@@ -142,7 +143,7 @@ def adoption(node: NodeId, layout: ClusterLayout) -> CitedStep:
     return CitedStep.persisting(
         node,
         LayoutVersionRecord,
-        f"adopts {_describe_layout(layout)}",
+        f"adopts {describe_layout(layout)}",
         lambda record: record.layout_version == layout.version,
     )
 
@@ -152,7 +153,7 @@ def announcement(manager: NodeId | None, layout: ClusterLayout) -> CitedStep:
     return CitedStep.sending(
         manager,
         LeaseGrant,
-        f"announces {_describe_layout(layout)}",
+        f"announces {describe_layout(layout)}",
         lambda grant: grant.layout == layout,
         first=True,
     )

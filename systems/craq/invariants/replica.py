@@ -327,10 +327,11 @@ class ReplicaMonitor:
     def _send_entries(self, to: NodeId, message: Update | CatchUpReply) -> None:
         """Check that a replica passes on only what it has synced (Update Propagation Invariant)."""
         if not self._disk.has_entries(message.entries):
-            raise self._make_unsynced_error(
-                f"sent {to} the entries from {message.entries[0].seq} on, but they are not those "
-                "of its synced log"
-            )
+            last_seq = message.entries[-1].seq
+            problem = "that differ from its synced log"
+            if last_seq > len(self._disk.log):
+                problem = "before it had synced them"
+            raise self._make_unsynced_error(f"sent {to} entries up to {last_seq} {problem}")
 
     def _send_catch_up_reply(self, to: NodeId, reply: CatchUpReply) -> None:
         self._send_entries(to, reply)

@@ -52,12 +52,12 @@ def entry(node: NodeId | None, index: int, term: int | None = None) -> CitedStep
 
 
 def snapshot(node: NodeId, index: int) -> CitedStep:
-    """Cite the write of the snapshot that ends with entry `index`."""
+    """Cite the latest write of a snapshot that ends with entry `index` or earlier."""
     return CitedStep.persisting(
         node,
         SnapshotRecord,
-        f"writes a snapshot up to entry {index}",
-        lambda record: record.snapshot_index == index,
+        lambda record: f"writes a snapshot up to entry {record.snapshot_index}",
+        lambda record: record.snapshot_index <= index,
     )
 
 

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 from weaklink.harness.base.cited_steps import CitedStep
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.message import LogSuffix, RaftEntry, position_to_index
+from weaklink.systems.raft.message import LogSuffix, RaftEntry, make_position
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     ConnectRequest,
@@ -17,6 +18,7 @@ from weaklink.systems.zookeeper.message import (
     SessionTxn,
     StreamItem,
     TouchSessions,
+    format_session_id,
 )
 
 
@@ -33,7 +35,7 @@ def _describe_entry(index: int, entry: RaftEntry[Any]) -> str:
     elif isinstance(command, AttachSession):
         text = f"session {entry.client} moves to {command.server}"
     else:
-        text = f"{type(command).__name__} for {entry.client}"
+        text = f"{type(command).__name__} {entry.client}"
     return f"logs entry {index}: {text}"
 
 
@@ -53,11 +55,14 @@ def entry(node: NodeId, index: int) -> CitedStep:
 
 
 def session_change(node: NodeId, session: str, before: int) -> CitedStep:
-    """Cite the last entry that moved or expired a session before the entry `before`."""
-    return entry_where(
-        node,
-        lambda i, e: i < before and e.client == session and type(e.command) is not SessionTxn,
-    )
+    """Cite the last entry that opened, moved or expired a session before the entry `before`."""
+
+    def matches(index: int, logged: RaftEntry[Any]) -> bool:
+        is_opening = format_session_id(make_position(logged.term, index)) == session
+        is_change = logged.client == session and type(logged.command) is not SessionTxn
+        return index < before and (is_opening or is_change)
+
+    return entry_where(node, matches)
 
 
 def write(node: NodeId, session: str, seq: int) -> CitedStep:
@@ -65,18 +70,6 @@ def write(node: NodeId, session: str, seq: int) -> CitedStep:
     return entry_where(
         node, lambda _, e: (e.client, e.seq) == (session, seq) and type(e.command) is SessionTxn
     )
-
-
-def change(node: NodeId, path: str, before: int) -> CitedStep:
-    """Cite the last entry before the entry `before` that writes a znode or one of its children."""
-
-    def matches(index: int, logged: RaftEntry[Any]) -> bool:
-        op = getattr(logged.command, "op", None)
-        paths = [getattr(part, "path", "") for part in getattr(op, "ops", (op,))]
-        parents = [written.rpartition("/")[0] or "/" for written in paths if written]
-        return index < before and path in (*paths, *parents)
-
-    return entry_where(node, matches)
 
 
 def request(node: NodeId, session: str, seq: int) -> CitedStep:
@@ -137,7 +130,7 @@ def seen_zxid(session: str, zxid: int) -> CitedStep:
     return CitedStep.sending(
         None,
         StreamItem,
-        f"shows session {session} zxid {zxid:#x} (entry {position_to_index(zxid)})",
+        f"shows session {session} zxid {format_zxid(zxid)}",
         lambda item: (item.session, item.payload.zxid) == (session, zxid),
         first=True,
     )

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.state_machine import Effect, Message, Send
 from weaklink.systems.zookeeper.invariants import cite
@@ -96,11 +97,14 @@ class ZkClientMonitor:
         session.use_connection(request.connection_id)
         required_zxid = max(request.min_zxid, request.last_seen_zxid)
         if required_zxid < session.seen_zxid:
-            problem = f"requires only zxid {required_zxid:#x}, but has seen {session.seen_zxid:#x}"
+            problem = (
+                f"requires only zxid {format_zxid(required_zxid)}, "
+                f"but has seen {format_zxid(session.seen_zxid)}"
+            )
         elif request.last_seen_zxid != session.reply_zxid:
             problem = (
-                f"asks for the watch events after zxid {request.last_seen_zxid:#x}, but its last "
-                f"reply had zxid {session.reply_zxid:#x}"
+                f"asks for the watch events after zxid {format_zxid(request.last_seen_zxid)}, "
+                f"but its last reply had zxid {format_zxid(session.reply_zxid)}"
             )
         elif set(request.watches) != session.watches:
             problem = f"lists the watches {sorted(request.watches)}, not {sorted(session.watches)}"

@@ -6,6 +6,8 @@ from collections.abc import Iterable
 
 from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import position_to_index
 from weaklink.systems.zookeeper.invariants import cite
@@ -102,8 +104,8 @@ class ConnectionRules:
     def _check_freshness(self, zxid: int, action: str) -> None:
         if zxid < self._seen_zxid:
             raise InvariantViolationError(
-                f"{self._node} {action} of session {self.session_id} at zxid {zxid:#x}, but the "
-                f"session has already seen zxid {self._seen_zxid:#x}",
+                f"{self._node} {action} of session {self.session_id} at zxid {format_zxid(zxid)}, "
+                f"but the session has already seen zxid {format_zxid(self._seen_zxid)}",
                 code="zookeeper-older-than-seen",
                 node=self._node,
                 steps=[
@@ -143,9 +145,13 @@ class ConnectionRules:
     def check_event(self, event: WatchNotification) -> None:
         """Check that a change has triggered a watch, which fires only once (paper, 2.1)."""
         if (event.kind, event.path) not in self.due_events:
+            due = [f"'{kind}'" for kind, path in self.due_events if path == event.path]
+            problem = (
+                f"the due event is {due[0]}" if due else "no such change has triggered a watch"
+            )
             raise InvariantViolationError(
                 f"{self._node} sent session {self.session_id} the event '{event.kind}' for "
-                f"{event.path}, but no such change has triggered a watch",
+                f"{event.path}, but {problem}",
                 code="zookeeper-spurious-watch-event",
                 node=self._node,
                 steps=[*self._cite_watch(event.path), cite.event(self.session_id, event.path)],
@@ -167,7 +173,7 @@ class ConnectionRules:
     def _cite_watch(self, path: str) -> list[CitedStep]:
         return [
             cite.watch(self.session_id, path),
-            cite.change(self._node, path, self._model.index + 1),
+            *self._model.cite_changes(path),
             cite.reconnection(self._node, self.session_id),
         ]
 
@@ -178,7 +184,9 @@ class ConnectionRules:
         if request is None or reply.seq != self._next_seq:
             raise self._make_order_error(reply, "when request {} was next", self._next_seq)
         self._next_seq += 1
-        self.check_events_sent(f"when it answered request {reply.seq} at zxid {reply.zxid:#x}")
+        self.check_events_sent(
+            f"when it answered request {reply.seq} at zxid {format_zxid(reply.zxid)}"
+        )
         if isinstance(request.body, WRITE_TYPES):
             self._check_write_reply(reply)
         else:
@@ -197,7 +205,13 @@ class ConnectionRules:
                 return
         elif executed == (reply.zxid, isinstance(result, ZkSuccess)):
             return
-        raise self._make_content_error(reply, cite.write(self._node, self.session_id, reply.seq))
+        implied = "that the write was not executed"
+        if executed:
+            zxid, has_succeeded = executed
+            outcome = "succeeded" if has_succeeded else "failed"
+            implied = f"that the write {outcome} at zxid {format_zxid(zxid)}"
+        steps = [cite.write(self._node, self.session_id, reply.seq)]
+        raise self._make_content_error(reply, implied, steps)
 
     def _check_query_reply(self, query: ZkQuery, reply: SessionReply) -> None:
         session = self._model.sessions[self.session_id]
@@ -223,8 +237,11 @@ class ConnectionRules:
             _, stat = value
             is_correct = stat.mzxid == znode.mzxid
         if not is_correct:
-            last_change = cite.change(self._node, query.path, self._model.index + 1)
-            raise self._make_content_error(reply, last_change)
+            implied = f"that {query.path} does not exist"
+            if znode:
+                children = pluralize(len(znode.children), "child znode")
+                implied = f"that {query.path} has mzxid {format_zxid(znode.mzxid)} and {children}"
+            raise self._make_content_error(reply, implied, self._model.cite_changes(query.path))
 
     def _make_order_error(
         self, reply: SessionReply, template: str, other_seq: int
@@ -239,11 +256,13 @@ class ConnectionRules:
             ],
         )
 
-    def _make_content_error(self, reply: SessionReply, cause: CitedStep) -> InvariantViolationError:
+    def _make_content_error(
+        self, reply: SessionReply, implied: str, steps: list[CitedStep]
+    ) -> InvariantViolationError:
         return InvariantViolationError(
-            f"{self._node} answered request {reply.seq} of session {self.session_id} with a result "
-            f"that its log does not imply at zxid {reply.zxid:#x}",
+            f"{self._node} answered request {reply.seq} of session {self.session_id} with a wrong "
+            f"result: at zxid {format_zxid(reply.zxid)}, its log implies {implied}",
             code="zookeeper-wrong-reply",
             node=self._node,
-            steps=[cite.request(self._node, self.session_id, reply.seq), cause],
+            steps=[cite.request(self._node, self.session_id, reply.seq), *steps],
         )

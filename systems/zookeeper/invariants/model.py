@@ -6,11 +6,14 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.base.cited_steps import CitedStep
 from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.base.text import pluralize
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.invariants import cite as raft_cite
 from weaklink.systems.raft.invariants.cluster import CommittedEntry
-from weaklink.systems.raft.message import make_position
+from weaklink.systems.raft.message import make_position, position_to_index
 from weaklink.systems.zookeeper.invariants import cite
 from weaklink.systems.zookeeper.message import (
     ANY_VERSION,
@@ -75,6 +78,7 @@ class ZooKeeperModel:
         self._zxid = 0
         self._changes: list[tuple[str, str]] = []
         self._unchecked_paths: dict[str, None] = {}
+        self._change_indexes: dict[str, list[int]] = {}  # The entries that changed each path.
 
     def is_open(self, session_id: str) -> bool:
         return session_id in self.sessions and self.sessions[session_id].is_open
@@ -97,7 +101,12 @@ class ZooKeeperModel:
             self._end_session(entry.client)
         for _, path in self._changes:
             self._unchecked_paths[path] = None
+            self._change_indexes.setdefault(path, []).append(self.index)
         return self._changes
+
+    def cite_changes(self, path: str) -> list[CitedStep]:
+        """Cite the last two entries that changed a znode or its children."""
+        return [cite.entry(self._node, index) for index in self._change_indexes.get(path, [])[-2:]]
 
     # --- sessions
 
@@ -138,9 +147,9 @@ class ZooKeeperModel:
         is_executed = applied.zxid == self._zxid and not is_rejected
         objection = self._find_objection(session_id, seq, txn)
         if is_executed == bool(objection):
-            problem = f"executed it, but {objection}" if objection else "did not execute it"
+            write = f"write {seq} of session {session_id} in entry {self.index}"
+            problem = f"executed {write}, but {objection}" if objection else f"skipped {write}"
             raise InvariantViolationError(
-                f"entry {self.index} is write {seq} of session {session_id}; "
                 f"{self._node} {problem}",
                 code="zookeeper-write-out-of-order",
                 node=self._node,
@@ -239,7 +248,7 @@ class ZooKeeperModel:
             node=self._node,
             steps=[
                 cite.entry(self._node, self.index),
-                cite.change(self._node, related or op.path, self.index),
+                *self.cite_changes(related or op.path),
             ],
         )
 
@@ -288,16 +297,33 @@ class ZooKeeperModel:
             child_count = len(tree.children.get(path, ()))
             actual = (stored.version, stored.mzxid, stored.pzxid, child_count, owner)
         if actual != expected:
-            template = "version {}, mzxid {:#x}, pzxid {:#x}, {} children and the owner {}"
+            last_zxid = max(stored.mzxid, stored.pzxid) if stored else self._zxid
             raise InvariantViolationError(
-                f"after entry {self.index}, {self._node} has "
-                f"{template.format(*actual) if actual else 'no znode'} at {path}, but its log "
-                f"implies {template.format(*expected) if expected else 'no znode'}",
+                f"after entry {self.index}, {self._node} has {_describe_znode(actual, expected)} "
+                f"at {path}, but its log implies {_describe_znode(expected, actual)}",
                 code="zookeeper-state-mismatch",
                 node=self._node,
                 steps=[
-                    cite.entry(self._node, self.index),
-                    cite.change(self._node, path, self.index),
+                    *self.cite_changes(path),
+                    cite.entry(self._node, position_to_index(last_zxid)),
                     raft_cite.snapshot(self._node, self.index),
                 ],
             )
+
+
+def _describe_znode(fields: tuple[Any, ...] | None, other: tuple[Any, ...] | None) -> str:
+    """Describe how the compared `fields` of a znode differ from `other`. None is no znode."""
+    if fields is None:
+        return "no znode"
+    version, mzxid, pzxid, child_count, owner = fields
+    owner_text = f"the owner {owner}" if owner else "no owner"
+    if other is None:
+        return f"a znode with {owner_text}"
+    texts = (
+        f"version {version}",
+        f"mzxid {format_zxid(mzxid)}",
+        f"pzxid {format_zxid(pzxid)}",
+        pluralize(child_count, "child znode"),
+        owner_text,
+    )
+    return " and ".join(text for text, a, b in zip(texts, fields, other, strict=True) if a != b)

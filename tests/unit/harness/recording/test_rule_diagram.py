@@ -11,6 +11,7 @@ from msgspec import Struct
 from tests.support.paths import ROOT
 from weaklink.checker.proof.exhibits import SpaceTimeDiagram
 from weaklink.harness.base.cited_steps import CitedStep
+from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.interfaces.state_machine import Persist, Send
 from weaklink.harness.recording.builder import RawRecording
@@ -97,6 +98,17 @@ def test_diagram_has_the_restart_the_lost_message_and_the_wrong_one() -> None:
 def test_no_change_is_claimed_where_the_step_before_may_be_missing() -> None:
     diagram = draw(CitedStep.reaching("n1", "term", 4, "it"), complete_from=3)
     assert "it" not in [step.claim for step in diagram.steps]
+
+
+def test_duplicate_is_shown_with_the_step_that_handled_the_first_copy() -> None:
+    steps = [*STEPS[:3], RecordedStep(80 * MS, "n2", MESSAGE, Vote(1), "n1", cause=1)]
+    raw = RawRecording(("n1", "n2"), [], steps, [])
+    violation = RuleViolation(InvariantViolationError("counted twice"), 3, 4)
+    diagram, _ = build_diagram(raw, violation, 0, ValueFormatter(lambda text: text))
+    assert [step.actions for step in diagram.steps if step.node == "n2"] == [
+        ("gets Vote(term=1) from n1",),
+        ("gets Vote(term=1) from n1, as a duplicate, 80 ms late",),
+    ]
 
 
 def test_claims_are_redacted() -> None:

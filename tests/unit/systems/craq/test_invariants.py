@@ -262,15 +262,15 @@ def test_detects_handover_of_unowned_slots() -> None:
 @pytest.mark.parametrize(
     ("takeover_entry", "expected_error"),
     [
-        (make_entry(1, move=TAKEOVER), "keys"),
-        (make_entry(1, move=TAKEOVER, writes=(VersionedWrite(LOW_KEY, 2, "a"),)), "keys"),
+        (make_entry(1, move=TAKEOVER), "value of key"),
+        (make_entry(1, move=TAKEOVER, writes=(VersionedWrite(LOW_KEY, 2, "a"),)), "value of key"),
         (
             make_entry(
                 1,
                 move=TAKEOVER,
                 writes=(VersionedWrite(LOW_KEY, 1, "a"), VersionedWrite(HIGH_KEY, 1, "a")),
             ),
-            "keys",
+            "value of key",
         ),
         (
             make_entry(
@@ -278,7 +278,7 @@ def test_detects_handover_of_unowned_slots() -> None:
                 move=replace(TAKEOVER, completed_requests=()),
                 writes=(VersionedWrite(LOW_KEY, 1, "a"),),
             ),
-            "requests",
+            "last request",
         ),
     ],
 )

@@ -154,7 +154,7 @@ def test_ephemeral_znode_ends_with_its_session() -> None:
     server = ModelledServer()
     server.apply(*FIRST_WRITE)
     server.machine.tree.ephemerals.clear()
-    with pytest.raises(InvariantViolationError, match="and the owner None at /a"):
+    with pytest.raises(InvariantViolationError, match="no owner at /a"):
         server.model.check_changed_znodes(server.machine)
     server.apply(ExpireSession())
     with pytest.raises(InvariantViolationError, match="its log implies no znode"):
