@@ -87,7 +87,7 @@ def test_detects_conflicting_committed_entries() -> None:
 def test_detects_member_that_lost_a_committed_entry() -> None:
     chain, invariants = chain_with_one_write()
     chain["n3"].store.truncate(0)
-    with pytest.raises(InvariantViolationError, match="has lost"):
+    with pytest.raises(InvariantViolationError, match="lacks the committed"):
         invariants.check(chain.nodes)
 
 
