@@ -30,8 +30,9 @@ from weaklink.harness.cli.commands.check import parse_check_options
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.anomaly_files import ELEMENTS_PLOT, STATES_PLOT, write_anomaly_plots
+from weaklink.harness.report.anomaly_files import ELEMENTS_PLOT, write_anomaly_plots
 from weaklink.harness.report.fault_bands import list_background_bands
+from weaklink.harness.report.incidents.divergence import STATES_PLOT
 from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan

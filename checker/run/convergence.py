@@ -20,7 +20,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.values import values_equal
+from weaklink.harness.history.values import to_json_data, values_equal
 from weaklink.harness.interfaces.state_machine import group_replicas
 from weaklink.nemesis.actions import REMOVE_NODE
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
@@ -149,7 +149,9 @@ def _find_log_conflict(states: Mapping[NodeId, NodeState]) -> Violation | None:
         )
         headline = f"{first} and {second} committed different entries at the same place"
         rule = FindingCode.REPLICAS_DIVERGED.rule.reword(label="logs disagree", headline=headline)
-        return Violation(rule, message, fields={"groups": [[first], [second]]})
+        entries = {first: first_log[index], second: second_log[index]}
+        fields = {"groups": [[first], [second]], "entry": index, "entries": to_json_data(entries)}
+        return Violation(rule, message, fields=fields)
     return None
 
 

@@ -17,10 +17,18 @@ from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.safe_paths import sanitize_file_name
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.recording.recording import load_diagram
 from weaklink.harness.report import rule_plots
+from weaklink.harness.report.incidents.records import load_run_records
+from weaklink.harness.report.incidents.selection import (
+    INCIDENT_PLOTS,
+    describe_incident,
+    has_incident,
+)
 from weaklink.harness.report.plots import anomaly as picture, replicas
+from weaklink.harness.report.plots.incident import plot_incident
 from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.rule_plots import HARM_PLOT, RULE_PLOT
 from weaklink.harness.report.text.verdicts import format_anomaly_title
@@ -31,10 +39,9 @@ ANOMALIES_DIR = "anomalies"
 OUTPUT_SUFFIXES = (".svg", ".png", ".html")
 MAX_PLOTS = 12
 ELEMENTS_PLOT = "replica-elements"
-STATES_PLOT = "replica-states"
 
 _MISSING_ELEMENT_CODES = (FindingCode.ELEMENT_LOST, FindingCode.ELEMENT_MISSING_ON_NODE)
-_RESERVED_STEMS = ("index", ELEMENTS_PLOT, STATES_PLOT, RULE_PLOT, HARM_PLOT)
+_RESERVED_STEMS = ("index", ELEMENTS_PLOT, *INCIDENT_PLOTS, RULE_PLOT, HARM_PLOT)
 
 
 class _PlannedPlot(NamedTuple):
@@ -54,15 +61,17 @@ def write_anomaly_plots(
 ) -> list[tuple[str, Path]]:
     """Replace the plots in anomalies/, and return the title and path of each new one.
 
-    The plots follow the order of `results`. An anomaly's file is <key or number>.svg. If a check
-    found that replicas lack data, a plot of what each one holds precedes those of its anomalies.
+    The plots follow the order of `results`. An anomaly's file is <key or number>.svg. A crash, an
+    outage, or replicas that differ have a plot of the nodes, before the check's anomalies.
     A violated rule of a protocol, which the recording explains, comes before all of them.
     """
     directory = run_dir / ANOMALIES_DIR
     _remove_old_output(directory)
     plots: list[tuple[str, Path]] = []
     planned = [*_plan_rule_plots(run_dir, history, faults)] if "invariants" in results else []
-    for title, stem, draw in chain(planned, _plan_plots(history, results, faults, render_errors)):
+    unexplained = {name: results[name] for name in results if not planned or name != "invariants"}
+    others = _plan_plots(run_dir, history, unexplained, faults, render_errors)
+    for title, stem, draw in chain(planned, others):
         path = directory / f"{stem}.svg"
         if any(path == written for _, written in plots):  # Two checks found the same loss.
             continue
@@ -89,6 +98,7 @@ def _plan_rule_plots(
 
 
 def _plan_plots(
+    run_dir: Path,
     history: History,
     results: Mapping[str, CheckResult],
     faults: Sequence[FaultInterval],
@@ -102,11 +112,12 @@ def _plan_plots(
         return
     stems: list[str] = []
     for name, result in invalid.items():
-        replica_plot = None
-        with render_errors.rendering("the replicas"):
-            replica_plot = _plan_replica_plot(result, history, faults)
-        if replica_plot:
-            yield replica_plot
+        node_plot = None
+        with render_errors.rendering("the nodes"):
+            node_plot = _plan_elements_plot(result, history, faults)
+            node_plot = node_plot or _plan_incident_plot(name, result, run_dir, history, faults)
+        if node_plot:
+            yield node_plot
         for anomaly in result.anomalies[: MAX_PLOTS - len(stems)]:
             stems.append(_choose_file_stem(anomaly, stems))
             title = format_anomaly_title(name, anomaly)
@@ -115,25 +126,31 @@ def _plan_plots(
             yield _PlannedPlot(title, stems[-1], draw)
 
 
-def _plan_replica_plot(
+def _plan_elements_plot(
     result: CheckResult, history: History, faults: Sequence[FaultInterval]
 ) -> _PlannedPlot | None:
-    """Return the plot of what each replica holds, if that shows a check's main finding."""
-    if not result.findings:
-        return None
-    finding = result.findings[0]
-    if finding.code in _MISSING_ELEMENT_CODES and history.is_timed:
+    """Return the plot of the elements of each replica, if that shows a check's main finding."""
+    if result.findings and result.findings[0].code in _MISSING_ELEMENT_CODES and history.is_timed:
         elements = replicas.sort_elements_by_replica(history)
         if any(replica.missing for replica in elements.values()):
             draw = partial(replicas.plot_elements, replicas=elements, faults=faults)
             return _PlannedPlot(replicas.ELEMENTS_TITLE, ELEMENTS_PLOT, draw)
-    if finding.code == FindingCode.REPLICAS_DIVERGED:
-        nodes = {node for group in finding.details.get("groups", ()) for node in group}
-        states = {node: final.state for node, final in history.node_states.items() if node in nodes}
-        if replicas.tabulate_differences(list(states.values())):
-            draw = partial(replicas.plot_states, states=states)
-            return _PlannedPlot(replicas.STATES_TITLE, STATES_PLOT, draw)
     return None
+
+
+def _plan_incident_plot(
+    check: str,
+    result: CheckResult,
+    run_dir: Path,
+    history: History,
+    faults: Sequence[FaultInterval],
+) -> _PlannedPlot | None:
+    if not has_incident(check, result):
+        return None
+    records = load_run_records(run_dir, history)
+    incident = describe_incident(check, result, records)
+    draw = partial(plot_incident, incident=incident, records=records, faults=faults)
+    return _PlannedPlot(sanitize_line(incident.title), incident.name, draw)
 
 
 def _remove_old_output(directory: Path) -> None:

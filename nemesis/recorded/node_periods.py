@@ -29,6 +29,7 @@ from weaklink.nemesis.recorded.intervals import (
 
 DOWN = "down"
 PAUSED = "paused"
+ISOLATED = "isolated"
 CRASHED = "crashed"  # It ended although no fault stopped it.
 # These last from Weaklink's request until it sees the result. Meanwhile the node may be running.
 STOPPING = "stopping"

@@ -20,6 +20,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_DESCRIPTIONS,
@@ -31,7 +32,6 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.base.text import pluralize, sanitize_line
-from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.plots.descriptions import read_description
@@ -80,6 +80,10 @@ _CSS_CLASS_BY_OUTCOME = {  # The worst outcome of a run comes first.
     ACCEPTED: "soft",
     EXIT_DESCRIPTIONS[EXIT_OK]: "good",
 }
+_CHART_BY_CODE = {  # The findings whose evidence is a chart of the whole run.
+    FindingCode.LATENCY_TOO_HIGH: "latency.svg",
+    FindingCode.THROUGHPUT_TOO_LOW: "rate.svg",
+}
 _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session, or no longer accepted.",
     REGRESSED: "These failures were resolved, but occurred again in the latest session.",
@@ -115,7 +119,6 @@ class RunTableRow(Struct, frozen=True):
 class _SavedFailure(Struct, frozen=True):
     """The fields of a run's failure.json that the index shows."""
 
-    check: str = ""
     cause: str = ""
     details: str = ""
 
@@ -286,9 +289,9 @@ def _build_failure_card(group: FailureGroup, number: int) -> FailureCard:
         return FailureCard(group, number, saved.cause, group.plot, "")
 
     plot = None
-    if group.run_dir and group.exit_code == EXIT_FAILED:  # Such as an outage or a crash.
-        chart = group.run_dir / ("latency.svg" if saved.check == LIMITS_CHECK else "rate.svg")
-        plot = chart if chart.is_file() else None
+    for code, name in _CHART_BY_CODE.items():
+        if group.run_dir and code in group.signature and (group.run_dir / name).is_file():
+            plot = group.run_dir / name
     details = saved.details
     if details.partition("; ")[0].lower() in group.summary.lower():
         details = details.partition("; ")[2]

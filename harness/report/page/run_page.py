@@ -24,14 +24,10 @@ from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import format_hosts
 from weaklink.harness.recording.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.recording.recording import RECORDING_FILE
-from weaklink.harness.report.anomaly_files import (
-    ANOMALIES_DIR,
-    ELEMENTS_PLOT,
-    MAX_PLOTS,
-    STATES_PLOT,
-)
+from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, ELEMENTS_PLOT, MAX_PLOTS
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.fault_bands import list_display_events, list_fault_bands
+from weaklink.harness.report.incidents.divergence import STATES_PLOT
 from weaklink.harness.report.page.anomaly_panel import (
     AnomalyPanel,
     PageAnomaly,

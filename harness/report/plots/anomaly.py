@@ -92,18 +92,24 @@ def _add_notes(
     return y
 
 
-def _add_header(sketch: Sketch, title: str, view: ProofView) -> float:
-    """Add the title, the description and the broken rule, and return the y coordinate below."""
+def draw_title(sketch: Sketch, title: str, description: str) -> float:
+    """Add a failure's title and its description, and return the y coordinate of their end."""
     width = WIDTH - 2 * MARGIN
     bottom = sketch.add_paragraph(MARGIN + 13, 17, width - 13, sanitize_line(title), _TITLE_FONT)
     sketch.add_box(Area(MARGIN, 18, MARGIN + 5, bottom - 1), ShapeStyle(RED))
+    return sketch.add_paragraph(MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT)
+
+
+def _add_header(sketch: Sketch, title: str, view: ProofView) -> float:
+    """Add the title, the description and the broken rule, and return the y coordinate below."""
+    width = WIDTH - 2 * MARGIN
     anomaly = view.anomaly
     description = capitalize_sentence(sanitize_line(anomaly.description))
     if view.is_about_transactions:  # Their graph has the sentences of the description.
         description = (
             f'This violates the consistency level "{view.level}" (technical name: {anomaly.kind}).'
         )
-    bottom = sketch.add_paragraph(MARGIN, bottom + 7, width, description, _DESCRIPTION_FONT)
+    bottom = draw_title(sketch, title, description)
     if rule := view.rule:
         left = sketch.add_text(MARGIN, bottom + 4, "The rule:", HEADING_FONT) + 6
         bottom = sketch.add_paragraph(

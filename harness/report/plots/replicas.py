@@ -1,15 +1,13 @@
-"""Plot what each replica holds at the end of a run: its set elements, or its differing keys."""
+"""Plot which acknowledged elements of a set each replica holds at the end of a run."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.text import pluralize, sanitize_line
-from weaklink.harness.history.formatting import flatten_state, format_value
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.values import value_key
@@ -28,7 +26,6 @@ from weaklink.harness.report.plots.time_chart import choose_ticks, format_tick
 from weaklink.nemesis.recorded.intervals import EPISODE_KIND, FaultInterval, select_faults
 
 ELEMENTS_TITLE = "Acknowledged elements are missing at the end of the run (lost writes)"
-STATES_TITLE = "The replicas ended with different data (divergence)"
 
 _READ_OPERATIONS = ("elements", "read")
 
@@ -38,16 +35,11 @@ _RIGHT = WIDTH - _MARGIN
 _HEADER_HEIGHT = 72.0
 _LANE_HEIGHT = 46.0
 _LABEL_WIDTH = _LEFT - _MARGIN - 8
-_CELL_PADDING = 5.0
-_MAX_LINES = 8  # Of a name or a cell.
+_MAX_LINES = 8  # Of a name.
 _MAX_STRIPS_PER_KIND = 3
-_MAX_ROWS = 16
-_MAX_RECORD_LENGTH = 3  # Short lists of equal length may be records, such as [version, value].
 _TITLE_FONT = Font(15, weight="bold")
 _DESCRIPTION_FONT = Font(11)
 _NAME_FONT = Font(10, weight="bold")
-_VALUE_FONT = Font(10)
-_DEVIATION_FONT = Font(10, RED, "bold")
 _NOTE_FONT = Font(9, MUTED_COLOR)
 _LOSS_FONT = Font(9, RED)
 
@@ -174,77 +166,6 @@ def _pack_by_kind(faults: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
         same_kind = [fault for fault in faults if fault.kind == kind]
         rows += fault_bands.pack_into_rows(same_kind)[:_MAX_STRIPS_PER_KIND]
     return rows
-
-
-def tabulate_differences(states: Sequence[Any]) -> dict[str, list[tuple[str, bool]]]:
-    """Return the keys that differ, each with its text in every state, and whether that deviates.
-
-    A value deviates unless most states have it. Of a long list, only what it lacks is shown.
-
-    >>> tabulate_differences([{"a": 1, "b": 2}, {"a": 1, "b": 2}, {"a": 1}])
-    {'b': [('2', False), ('2', False), ('absent', True)]}
-    >>> tabulate_differences([{"a": [7, 15]}, {"a": [8, 12]}])
-    {'a': [('[7, 15]', True), ('[8, 12]', True)]}
-    """
-    flat_states = [flatten_state(state) for state in states]
-    rows = {}
-    for key in dict.fromkeys(key for state in flat_states for key in state):
-        identities = [(key in state, value_key(state.get(key))) for state in flat_states]
-        counts = Counter(identities)
-        if len(counts) == 1:
-            continue
-        values = [state[key] for state in flat_states if key in state]
-        rows[str(key)] = [
-            (
-                _format_cell(state[key], values) if key in state else "absent",
-                2 * counts[identity] <= len(states),
-            )
-            for state, identity in zip(flat_states, identities, strict=True)
-        ]
-    return rows
-
-
-def _format_cell(value: Any, all_values: Sequence[Any]) -> str:
-    """Format one replica's value. Long lists look alike, so say what a list lacks."""
-    if not all(isinstance(other, list | tuple) for other in all_values):
-        return format_value(value)
-    if all(len(other) == len(value) <= _MAX_RECORD_LENGTH for other in all_values):
-        return format_value(value)
-    own = set(map(value_key, value))
-    known = {value_key(item): item for other in all_values for item in other}
-    lacking = [item for identity, item in known.items() if identity not in own]
-    detail = f"lacks {format_value(lacking)}" if lacking else format_value(value)
-    return f"{pluralize(len(value), 'item')}: {detail}"
-
-
-def plot_states(path: Path, states: Mapping[NodeId, Any], *, png: bool) -> None:
-    """Plot a table of the keys whose values differ between replicas, as SVG and optionally PNG."""
-    rows = tabulate_differences(list(states.values()))
-    shown = list(rows.items())[:_MAX_ROWS]
-    column_width = (_RIGHT - _LEFT) / len(states)
-    sketch = Sketch(WIDTH)
-
-    def draw_row(top: float, key: tuple[str, Font], cells: Sequence[tuple[str, Font]]) -> float:
-        """Add a row of texts with a line below them, and return where it ends."""
-        columns = [(_MARGIN, _LABEL_WIDTH)]
-        columns += [(_LEFT + index * column_width, column_width - 8) for index in range(len(cells))]
-        bottom = _CELL_PADDING + max(
-            _draw_lines(sketch, left, top + _CELL_PADDING, _wrap(text, width), font)
-            for (left, width), (text, font) in zip(columns, [key, *cells], strict=True)
-        )
-        sketch.add_line([(_MARGIN, bottom), (_RIGHT, bottom)], GRID_COLOR, 0.6)
-        return bottom
-
-    note = "These keys differ. A value is red unless most replicas have it."
-    if len(shown) < len(rows):
-        note += f" Only the first {len(shown)} of {len(rows):,} are shown."
-    _draw_header(sketch, STATES_TITLE, note)
-    y = draw_row(_HEADER_HEIGHT, ("key", _NAME_FONT), [(node, _NAME_FONT) for node in states])
-    for key, values in shown:
-        cells = [(text, _DEVIATION_FONT if deviates else _VALUE_FONT) for text, deviates in values]
-        y = draw_row(y, (key, _VALUE_FONT), cells)
-    sketch.height = y + _MARGIN
-    sketch.save(path, png=png)
 
 
 def _wrap(text: str, width: float) -> list[str]:

@@ -47,10 +47,13 @@ def describe_ranked_steps(recording: Recording) -> tuple[ReportedStep, ...]:
     """Describe the steps of a recording that have a rank, in time order."""
     indices = [index for index, step in enumerate(recording.steps) if step.rank]
     numbers = {index: number for number, index in enumerate(indices, 1)}
-    return tuple(_describe_step(recording, index, numbers) for index in indices)
+    return tuple(describe_step(recording, index, numbers) for index in indices)
 
 
-def _describe_step(recording: Recording, index: int, numbers: Mapping[int, int]) -> ReportedStep:
+def describe_step(
+    recording: Recording, index: int, numbers: Mapping[int, int] = {}
+) -> ReportedStep:
+    """Describe the step with an index. `numbers` has those of the reported steps, by index."""
     step = recording.steps[index]
     outgoing = [message for message in recording.messages if message.sending_step == index]
     sends = truncate_list(list(_describe_sends(outgoing, step.time)), MAX_SENDS)
@@ -59,7 +62,7 @@ def _describe_step(recording: Recording, index: int, numbers: Mapping[int, int])
     if received and received.sending_step is not None:
         cause = numbers.get(received.sending_step)
     return ReportedStep(
-        number=numbers[index],
+        number=numbers.get(index, 0),
         time=step.time,
         node=step.node,
         input=f"gets {_format(received)} from {received.source}" if received else step.input,

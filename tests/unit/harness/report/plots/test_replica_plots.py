@@ -22,7 +22,6 @@ from weaklink.harness.report.anomaly_files import write_anomaly_plots
 from weaklink.harness.report.plots.replicas import (
     ReplicaElements,
     plot_elements,
-    plot_states,
     sort_elements_by_replica,
 )
 from weaklink.harness.report.text.warnings import RenderErrorLog
@@ -111,17 +110,4 @@ def test_no_text_is_cut_or_overlapped_in_the_plot_of_elements(tmp_path: Path, se
         replicas[node] = ReplicaElements(acknowledgments[:count], acknowledgments[count:])
     with record_figures() as figures:
         plot_elements(tmp_path / "plot.svg", replicas, faults, png=False)
-    assert find_layout_flaws(figures[0]) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
-def test_no_text_is_cut_or_overlapped_in_the_plot_of_states(tmp_path: Path, seed: int) -> None:
-    rng = Random(seed)
-    prefix = rng.choice(["k", "/services/orders/locks/lock-000000000"])
-    keys = [f"{prefix}{number}" for number in range(rng.choice([1, 5, 40]))]
-    values = [1, 2, "a value of a few words, such as a name", list(range(300)), list(range(200))]
-    states = {node: {key: rng.choice(values) for key in keys} for node in choose_nodes(rng)}
-    with record_figures() as figures:
-        plot_states(tmp_path / "plot.svg", states, png=False)
     assert find_layout_flaws(figures[0]) == []

@@ -1,0 +1,224 @@
+"""Describe a system that did not serve or recover: which nodes were stuck, and what they did."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import UNSET
+
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
+from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
+from weaklink.harness.base.durations import Nanos, format_duration, format_time
+from weaklink.harness.base.text import join_with_conjunction, pluralize
+from weaklink.harness.history.formatting import format_op_error
+from weaklink.harness.recording.focus import find_stuck_time
+from weaklink.harness.recording.recording import MessageOutcome, MessageRecord
+from weaklink.harness.report.incidents.incident import (
+    EvidenceTable,
+    Incident,
+    IncidentMark,
+    TableCell,
+)
+from weaklink.harness.report.incidents.node_facts import (
+    describe_node_at,
+    describe_state_at,
+    get_request_node,
+    quote_lines,
+)
+from weaklink.harness.report.incidents.records import RunRecords
+from weaklink.harness.report.text.stacks import select_stacks
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES
+from weaklink.nemesis.recorded.node_periods import get_period_at
+
+OUTAGE_PLOT = "outage"
+OUTAGE_CODES = frozenset(
+    {
+        FindingCode.CLIENT_STUCK,
+        FindingCode.CLUSTER_STALLED,
+        FindingCode.KEY_UNAVAILABLE,
+        FindingCode.MEMBER_NOT_BACK,
+        FindingCode.NODE_STOPPED_SERVING,
+        FindingCode.NODE_UNHEALTHY,
+        FindingCode.OUTAGE_TOO_LONG,
+        FindingCode.RECOVERED_LATE,
+        FindingCode.REQUEST_HUNG,
+        FindingCode.SERVICE_STOPPED,
+        FindingCode.SUCCESS_RATE_COLLAPSED,
+        FindingCode.WRITE_WITHOUT_EFFECT,
+    }
+)
+# The findings whose `nodes` are the ones that went wrong. Others list all that should have served.
+_LABELS_OF_NODES = {
+    FindingCode.MEMBER_NOT_BACK: "is not back",
+    FindingCode.NODE_STOPPED_SERVING: "does not serve",
+    FindingCode.NODE_UNHEALTHY: "is not healthy",
+}
+MAX_OPERATIONS = 3
+MAX_MESSAGE_KINDS = 8
+MAX_STACK_LINES = 10
+MAX_ERROR_CHARS = 70
+MAX_LOG_LINES = 2
+_CLIENTS = "clients"
+
+
+def describe_outage(title: str, finding: Finding, records: RunRecords) -> Incident:
+    """Describe a finding with one of `OUTAGE_CODES`."""
+    history = records.history
+    start = finding.details.get("time_ns", 0)
+    duration = finding.details.get("duration_ns")
+    stuck_at = max(find_stuck_time(finding, history) or history.end_time, start)
+    end = stuck_at if duration is None else start + duration
+    requests: dict[str, list[LedgerEntry]] = {node: [] for node in records.periods}
+    for request in get_ledger(history).requests:
+        if _is_during(request, start, end):
+            requests.setdefault(get_request_node(request), []).append(request)
+
+    if label := _LABELS_OF_NODES.get(finding.code):
+        nodes = list(finding.details.get("nodes", ()))
+        marks = [IncidentMark(node, f"{node} {label}", start, end) for node in nodes]
+    else:
+        nodes = []
+        marks = [IncidentMark("", f"the failure lasts {format_duration(end - start)}", start, end)]
+    sentences = [
+        _describe_service(requests),
+        *_describe_leadership(records, start, stuck_at),
+    ]
+    description = f"From {format_time(start)} to {format_time(end)}: {'; '.join(sentences)}."
+    key = finding.details["key"] if finding.code == FindingCode.KEY_UNAVAILABLE else None
+    tables = [
+        _tabulate_nodes(records, requests, nodes, stuck_at, key),
+        _tabulate_messages(records, nodes, start, stuck_at),
+        *_quote_stacks(records, nodes),
+    ]
+    return Incident(OUTAGE_PLOT, title, description, nodes, marks, tables)
+
+
+def _is_during(request: LedgerEntry, start: Nanos, end: Nanos) -> bool:
+    """Return whether a request belongs to an outage. The successes that delimit it do not."""
+    if request.is_served:
+        return start < request.end < end
+    return request.end >= start and request.start <= end
+
+
+def _describe_service(requests: Mapping[str, Sequence[LedgerEntry]]) -> str:
+    """Say through which nodes all, some or none of the requests were served."""
+    nodes_by_share: dict[str, list[str]] = {"no": [], "only some": [], "all": []}
+    for node, sent in requests.items():
+        served = sum(request.is_served for request in sent)
+        if sent:
+            share = "all" if served == len(sent) else "only some"
+            nodes_by_share[share if served else "no"].append(node or "the system")
+    clauses = [
+        f"{share} requests were served through {join_with_conjunction(nodes, 'and')}"
+        for share, nodes in nodes_by_share.items()
+        if nodes
+    ]
+    return "; ".join(clauses) or "no request was sent"
+
+
+def _describe_leadership(records: RunRecords, start: Nanos, stuck_at: Nanos) -> Iterator[str]:
+    """Yield a clause about each leading role of the run: who had it in the end, and since when."""
+    for role in LEADING_ROLES:
+        if not any(p.role == role for periods in records.periods.values() for p in periods):
+            continue
+        holders = []
+        for node, periods in records.periods.items():
+            last = get_period_at(periods, stuck_at)
+            if last.role == role:
+                other = (p.end for p in periods if p.role != role and p.end <= stuck_at)
+                since = max(other, default=0)
+                when = "throughout" if since <= start else f"from {format_time(since)}"
+                faults = f" ({', '.join(last.faults)})" if last.faults else ""
+                holders.append(f"{node} was {role} {when}{faults}")
+        yield ", ".join(holders) or f"no node was {role} at {format_time(stuck_at)}"
+
+
+def _tabulate_nodes(
+    records: RunRecords,
+    requests: Mapping[str, Sequence[LedgerEntry]],
+    culprits: Sequence[str],
+    time: Nanos,
+    key: str | None,
+) -> EvidenceTable:
+    rows = []
+    for node, sent in requests.items():
+        condition = (describe_node_at(records, node, time), describe_state_at(records, node, time))
+        is_unserved = bool(sent) and not any(request.is_served for request in sent)
+        rows.append(
+            [
+                TableCell(node or "any", node in culprits),
+                TableCell("\n".join(filter(None, condition))),
+                TableCell(_summarize_requests(sent, key), is_unserved),
+                TableCell(_quote_last_lines(records, node, time)),
+            ]
+        )
+    columns = ("node", "role and state", "requests through it since the failure began", "its log")
+    return EvidenceTable(f"The nodes at {format_time(time)}", columns, rows)
+
+
+def _summarize_requests(requests: Sequence[LedgerEntry], key: str | None) -> str:
+    """Return a line for each operation, the least successful first. Count `key` separately."""
+    by_operation: dict[str, list[LedgerEntry]] = {}
+    for request in requests:
+        suffix = f" of key {key}" if str(request.key) == key else ""
+        by_operation.setdefault(request.operation + suffix, []).append(request)
+    ranked_lines = []
+    for operation, sent in by_operation.items():
+        failed = [request.call.last_op for request in sent if not request.is_served]
+        line = f"{operation}: {len(sent) - len(failed):,} of {len(sent):,} served"
+        if failed and failed[-1].error is not UNSET:
+            line += f" ({format_op_error(failed[-1].error, MAX_ERROR_CHARS)})"
+        ranked_lines.append((-len(failed) / len(sent), line))
+    lines = [line for _, line in sorted(ranked_lines)]
+    if len(lines) > MAX_OPERATIONS + 1:
+        lines[MAX_OPERATIONS:] = [f"and {pluralize(len(lines) - MAX_OPERATIONS, 'more operation')}"]
+    return "\n".join(lines)
+
+
+def _quote_last_lines(records: RunRecords, node: str, time: Nanos) -> str:
+    lines = [line for line in records.logs if line.node == node and line.time <= time]
+    last = [line for line in lines if line.text.strip()][-MAX_LOG_LINES:]
+    return "\n".join(f"{format_time(line.time)}: {line.text}" for line in last)
+
+
+def _quote_stacks(records: RunRecords, culprits: Sequence[str]) -> Iterator[EvidenceTable]:
+    """Yield the most notable stack that the driver took of a hung node, if it took any."""
+    dumps = [dump for dump in records.stack_dumps if dump[0].node in culprits or not culprits]
+    for stacks in select_stacks((), dumps[:1]):
+        lines = [line for line in stacks.text.splitlines() if line.strip()]
+        yield quote_lines(f"Where {stacks.node} was waiting", lines[:MAX_STACK_LINES])
+
+
+def _tabulate_messages(
+    records: RunRecords, culprits: Sequence[str], start: Nanos, stuck_at: Nanos
+) -> EvidenceTable:
+    """Tabulate the kinds of message that the nodes exchanged while they were stuck."""
+    recording = records.recording
+    windows = (first for first, last in recording.windows if first <= stuck_at <= last)
+    since = max(next(windows, stuck_at), (start + stuck_at) // 2)
+    kinds: dict[tuple[str, str, str], list[MessageRecord]] = {}
+    for message in recording.messages:
+        if since <= message.sent <= stuck_at:
+            source, target = (
+                name if name in recording.nodes else _CLIENTS
+                for name in (message.source, message.target)
+            )
+            kinds.setdefault((source, target, message.type), []).append(message)
+
+    def rank(kind: tuple[str, str, str]) -> tuple[bool, bool, int]:
+        return set(kind[:2]).isdisjoint(culprits), kind[0] == _CLIENTS, -len(kinds[kind])
+
+    rows = []
+    for source, target, name in sorted(sorted(kinds, key=rank)[:MAX_MESSAGE_KINDS]):
+        messages = kinds[source, target, name]
+        lost = [message for message in messages if message.outcome is MessageOutcome.DROPPED]
+        count = f"{len(messages):,}"
+        if lost:
+            count += f", {'all' if lost == messages else len(lost)} lost ({lost[-1].reason})"
+        texts = (f"{source} → {target}", count, f"{name}({messages[-1].text})")
+        rows.append([TableCell(text) for text in texts])
+    heading = f"The messages from {format_time(since)} to {format_time(stuck_at)}"
+    if len(rows) < len(kinds):
+        heading += f" ({len(rows)} of {len(kinds):,} kinds)"
+    return EvidenceTable(heading, ("link", "count", "the latest"), rows)

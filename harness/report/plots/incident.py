@@ -1,0 +1,43 @@
+"""Plot an incident: each node's life from the faults to the failure, and then the evidence."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from weaklink.harness.base.text import sanitize_line
+from weaklink.harness.report.incidents.incident import Incident
+from weaklink.harness.report.incidents.records import RunRecords
+from weaklink.harness.report.plots.anomaly import WIDTH, draw_title
+from weaklink.harness.report.plots.anomaly_timeline import MARGIN, NOTE_FONT, draw_legend
+from weaklink.harness.report.plots.node_timeline import NodeTimeline
+from weaklink.harness.report.plots.shapes import Area
+from weaklink.harness.report.plots.sketch import Sketch
+from weaklink.harness.report.plots.tables import draw_table
+from weaklink.nemesis.recorded.intervals import FaultInterval
+
+_SECTION_GAP = 14.0
+
+
+def plot_incident(
+    path: Path,
+    incident: Incident,
+    records: RunRecords,
+    faults: Sequence[FaultInterval],
+    *,
+    png: bool,
+) -> None:
+    """Plot an incident as an SVG file at `path`, and also as a PNG file if `png` is true."""
+    sketch = Sketch(WIDTH)
+    right = WIDTH - MARGIN
+    y = draw_title(sketch, incident.title, sanitize_line(incident.description))
+    if records.history.is_timed:
+        timeline = NodeTimeline(incident, records, faults, right)
+        y = timeline.draw(sketch, y + _SECTION_GAP)
+        y = draw_legend(sketch, timeline.list_legend_entries(), y + 6, right)
+        y = sketch.add_paragraph(MARGIN, y, right - MARGIN, " ".join(timeline.notes), NOTE_FONT)
+    for table in incident.tables:
+        if table.rows:
+            y = draw_table(sketch, table, Area(MARGIN, y + _SECTION_GAP, right, y))
+    sketch.height = y + MARGIN
+    sketch.save(path, png=png)
