@@ -42,11 +42,12 @@ def find_faults_and_tenures(history: History) -> list[FaultInterval]:
 
 def format_epochs(periods: Sequence[NodePeriod]) -> str:
     """Return a phrase such as "epoch 2" or "epochs 2 to 5" for consecutive periods, or ""."""
-    first = periods[0].epoch
-    last = periods[-1].epoch
-    if first != last:
-        return f"epochs {first} to {last}"
-    return f"epoch {first}" if first else ""
+    epochs = [period.epoch for period in periods if period.epoch]
+    if not epochs:
+        return ""
+    return (
+        f"epoch {epochs[0]}" if epochs[0] == epochs[-1] else f"epochs {epochs[0]} to {epochs[-1]}"
+    )
 
 
 def _make_interval(periods: Sequence[NodePeriod], end: int, *, has_groups: bool) -> FaultInterval:

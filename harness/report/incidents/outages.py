@@ -49,7 +49,7 @@ OUTAGE_CODES = frozenset(
     }
 )
 # The findings whose `nodes` are the ones that went wrong. Others list all that should have served.
-_LABELS_OF_NODES = {
+_LABELS_OF_NODES: dict[str, str] = {
     FindingCode.MEMBER_NOT_BACK: "is not back",
     FindingCode.NODE_STOPPED_SERVING: "does not serve",
     FindingCode.NODE_UNHEALTHY: "is not healthy",

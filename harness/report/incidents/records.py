@@ -12,8 +12,9 @@ from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.history import History
 from weaklink.harness.recording.recording import Recording, load_recording
+from weaklink.harness.report.recorded_roles import find_shown_periods
 from weaklink.harness.results.node_logs import LogLine, read_all_logs, separate_stack_dumps
-from weaklink.nemesis.recorded.node_periods import NodePeriod, find_node_periods
+from weaklink.nemesis.recorded.node_periods import NodePeriod
 
 
 class RunRecords(Struct, frozen=True):
@@ -32,6 +33,8 @@ def load_run_records(run_dir: Path, history: History) -> RunRecords:
     recording = Recording()
     with suppress(UserError):  # The run's page says that the file is damaged.
         recording = load_recording(run_dir) or recording
-    nodes = {*history.node_states, *recording.nodes, *(line.node for line in logs)}
+    nodes = {*history.node_states, *(line.node for line in logs)}
     nodes.update(request.node for request in get_ledger(history).requests if request.node)
-    return RunRecords(history, find_node_periods(history, nodes), logs, dumps, recording)
+    return RunRecords(
+        history, find_shown_periods(history, recording, nodes), logs, dumps, recording
+    )

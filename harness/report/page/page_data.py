@@ -31,13 +31,13 @@ from weaklink.harness.history.op import CLIENT_DIED, WATCH, Op
 from weaklink.harness.recording.recording import Recording
 from weaklink.harness.report.page.anomaly_panel import PageAnomaly
 from weaklink.harness.report.page.node_records import NodeRecords
-from weaklink.harness.report.page.recorded_roles import apply_recorded_roles
 from weaklink.harness.report.palette import get_fault_color
+from weaklink.harness.report.recorded_roles import find_shown_periods
 from weaklink.harness.report.swimlanes import build_marks, list_observations
 from weaklink.harness.results.node_logs import LogLine
 from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval, nemesis_events
-from weaklink.nemesis.recorded.node_periods import NodePeriod, find_node_periods
+from weaklink.nemesis.recorded.node_periods import NodePeriod
 
 MAX_OPS = 1_500  # Besides those of the anomalies.
 MAX_LOG_LINES = 2_000  # Shared equally by the nodes.
@@ -195,7 +195,7 @@ def build_page_data(
     limiter = _EventLimiter(anomalies, faults, watched)
     end = _find_end(history, anomalies, records)
     observations = [op for op in history.ops if op.process == WATCH]
-    periods_by_node = find_node_periods(history, [*records.recording.nodes, *records.logs], end)
+    periods_by_node = find_shown_periods(history, records.recording, records.logs, end)
     nodes = list(periods_by_node)
 
     all_calls = list(calls.values())
@@ -205,7 +205,6 @@ def build_page_data(
         indices |= anomaly.list_named_ops()
 
     periods = [period for node_periods in periods_by_node.values() for period in node_periods]
-    periods = apply_recorded_roles(periods, records.recording)
     periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
     faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
     episodes = limiter.select(

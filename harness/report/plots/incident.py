@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.text import sanitize_line
@@ -29,6 +29,7 @@ def plot_incident(
 ) -> None:
     """Plot an incident as an SVG file at `path`, and also as a PNG file if `png` is true."""
     sketch = Sketch(WIDTH)
+    sketch.description += _describe_in_words(incident)
     right = WIDTH - MARGIN
     y = draw_title(sketch, incident.title, sanitize_line(incident.description))
     if records.history.is_timed:
@@ -41,3 +42,17 @@ def plot_incident(
             y = draw_table(sketch, table, Area(MARGIN, y + _SECTION_GAP, right, y))
     sketch.height = y + MARGIN
     sketch.save(path, png=png)
+
+
+def _describe_in_words(incident: Incident) -> Iterator[str]:
+    """Yield the description, and a paragraph for each table's heading and each of its rows."""
+    yield incident.description
+    for table in incident.tables:
+        if table.rows:
+            yield f"{table.heading}:"
+        for row in table.rows:
+            labels = [f"{column}: " for column in table.columns] or [""]
+            texts = (cell.text.replace("\n", "; ") for cell in row)
+            yield " · ".join(
+                label + text for label, text in zip(labels, texts, strict=True) if text
+            )

@@ -40,6 +40,7 @@ from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.recording.recording import Recording, ReplicaDivergence, load_recording
 from weaklink.harness.report.extensions import FAILURE_SECTIONS, ReportAdditions
 from weaklink.harness.report.proof_view import ProofView
+from weaklink.harness.report.recorded_roles import find_shown_periods
 from weaklink.harness.report.template_environment import create_markdown_env
 from weaklink.harness.report.text.ascii_timeline import describe_edges
 from weaklink.harness.report.text.coverage_table import format_coverage
@@ -90,7 +91,6 @@ from weaklink.nemesis.recorded.node_periods import (
     STARTING,
     STOPPING,
     NodePeriod,
-    find_node_periods,
     get_period_at,
 )
 
@@ -239,8 +239,9 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
     is_violation = bool(failures) and failures[check].verdict == Verdict.INVALID
 
     faults = find_fault_intervals(history)
-    periods = find_node_periods(history, {call.served_by for call in history.calls} - {""})
     recording = _load_failure_recording(run.directory, failures)
+    servers = {call.served_by for call in history.calls} - {""}
+    periods = find_shown_periods(history, recording, servers)
     steps = describe_ranked_steps(recording)
     divergence = recording.divergence
     prior_faults = list_faults_until(history, failure_time)

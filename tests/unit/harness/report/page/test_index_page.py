@@ -125,18 +125,20 @@ def test_each_failure_has_one_graph_and_its_cause(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("check", "exit_code", "images"),
-    [("liveness", 1, ["rate.svg"]), ("limits", 1, ["latency.svg"]), ("stats", 2, [])],
+    ("signature", "images"),
+    [
+        ("raft: limits: throughput-too-low", ["rate.svg"]),
+        ("raft: limits: latency-too-high", ["latency.svg"]),
+        ("raft: mine: custom", []),
+    ],
 )
-def test_failure_without_an_anomaly_shows_its_details_and_a_chart_of_the_run(
-    tmp_path: Path, check: str, exit_code: int, images: list[str]
+def test_failure_without_a_picture_shows_a_chart_only_if_that_is_its_evidence(
+    tmp_path: Path, signature: str, images: list[str]
 ) -> None:
-    run_dir = write_run(
-        tmp_path, "a", "20270101", exit_code=exit_code, signature="s", summary="Bad"
-    )
+    run_dir = write_run(tmp_path, "a", "20270101", exit_code=1, signature=signature, summary="Bad")
     for name in ("report.html", "timeline.svg", "rate.svg", "latency.svg"):
         (run_dir / name).touch()
-    write_json(run_dir / "failure.json", {"check": check, "details": "bad; n2 said why"})
+    write_json(run_dir / "failure.json", {"details": "bad; n2 said why"})
     page = report.write_results_index(tmp_path).read_text()
     assert list_images(page) == [f"a/20270101/{name}" for name in images]
     assert ">n2 said why<" in page
