@@ -195,7 +195,8 @@ def _adapt_config(current: ResolvedPlan, kind: LiveRunKind, rng: Random) -> Reso
         case LiveRunKind.CRASHES:
             # A node without peers restarts soonest, and nothing can restore what it has lost.
             smallest = min(list_cluster_sizes(current), default=current.plan.nodes)
-            return raise_load(try_changes(current, nodes=smallest), CRASH_LOAD_FACTOR)
+            current = set_safe_thresholds(try_changes(current, nodes=smallest), rng)
+            return raise_load(current, CRASH_LOAD_FACTOR)
         case LiveRunKind.TWO_GROUPS:
             return raise_concurrency(current)
         case LiveRunKind.CRASH_POINTS:
