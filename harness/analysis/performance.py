@@ -104,7 +104,7 @@ class PhaseFigures(Struct, frozen=True):
             bandwidth for its nodes.
         has_precise_throughput: Whether the phase was long enough to measure throughput.
         asked_tail: The share of the successful reads, from 0 to 1, for which a replica had to ask
-            its chain's tail. None if there is no chain, or no such read.
+            its chain's tail. None if only tails serve reads, or there is no chain or no read.
     """
 
     duration_ns: Nanos

@@ -35,7 +35,8 @@ def measure_run(run: FinishedRun) -> RunPerformance:
     rate = plan.resolve_rate(run.test.workload_rate)
     is_paced = plan.ops is None and rate != UNLIMITED_RATE
     config = run.test.driver_config
-    reads_from_chain = bool(config.system.capabilities.chains) and not config.has_composite_ops
+    capabilities = config.system.capabilities
+    may_ask_tail = bool(capabilities.chains) and not capabilities.reads_only_at_tail
     requests = split_into_phases(run.history, plan.time_limit, plan.listed_op_count)
     performance = measure_performance(
         requests,
@@ -43,7 +44,7 @@ def measure_run(run: FinishedRun) -> RunPerformance:
         rate if is_paced else None,
         run.driver_result.message_counters,
         run.driver_result.busy_times,
-        run.driver_result.tail_queries if reads_from_chain else None,
+        run.driver_result.tail_queries if may_ask_tail and not config.has_composite_ops else None,
     )
     if not plan.source_cell:  # Only the table of a matrix shows the rest.
         return performance

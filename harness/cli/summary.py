@@ -38,7 +38,11 @@ from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
 from weaklink.harness.report.text.coverage_table import format_coverage
 from weaklink.harness.report.text.evidence import describe_evidence, describe_gap_counts
-from weaklink.harness.report.text.performance import describe_long_startup, summarize_performance
+from weaklink.harness.report.text.performance import (
+    describe_long_startup,
+    describe_slowdown,
+    summarize_performance,
+)
 from weaklink.harness.report.text.verdicts import AUXILIARY_CHECKS
 from weaklink.harness.report.text.warnings import (
     describe_seeded_bugs,
@@ -207,6 +211,8 @@ def _select_evidence(
     if performance.phases and (is_verbose() or "limits" in results):
         rows.pop("operations", None)
         rows = {"operations": summarize_performance(performance, evidence.operations), **rows}
+    elif "operations" in labels and (slowdown := describe_slowdown(performance)):
+        rows["latency"] = [slowdown]
     if "operations" in rows and (startup := describe_long_startup(performance)):
         rows["operations"].append(startup)
     return rows

@@ -213,6 +213,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         excluded_faults: The fault kinds that generated plans must not use, each with the reason.
         chains: For chain replication, the initial members of each chain. Faults then keep the data
             of one member of each chain, instead of a majority's.
+        reads_only_at_tail: Whether clients send all reads to the tail, so that no replica asks it.
         demotes_wiped_members: Whether a member that lost its disk does not count until it reports
             itself as "intact". Faults then know when another member can be wiped safely.
         linearizable_read_mode: If the system is configured to permit stale reads, the `read_mode`
@@ -242,6 +243,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     cluster_sizes: tuple[int, ...] = ()
     excluded_faults: Mapping[str, str] = {}
     chains: tuple[tuple[NodeId, ...], ...] = ()
+    reads_only_at_tail: bool = False
     demotes_wiped_members: bool = False
     linearizable_read_mode: str = ""
     permits_session_anomalies: bool = False

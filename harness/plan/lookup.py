@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError
@@ -36,6 +37,17 @@ def find_plan_file(name: str | Path) -> Path:
     if len(files) > 1:
         raise UserError(f"{name}: expected one plan, found {len(files)}")
     return files[0]
+
+
+def name_plan_file(path: Path) -> str:
+    """Return the argument that selects a plan: a bundled plan's name if possible, or its path."""
+    for root in list_bundled_roots():
+        if path.is_file() and path.resolve().is_relative_to(root):
+            for name in (path.stem, str(path.resolve().relative_to(root).with_suffix(""))):
+                with suppress(UserError):
+                    if find_plan_file(name).resolve() == path.resolve():
+                        return name
+    return str(path)
 
 
 def find_plan_files(name: str) -> list[Path]:

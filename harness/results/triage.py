@@ -194,6 +194,7 @@ class FailureGroup(Struct, frozen=True):
         former_signatures: As in `FailureRecord`.
         origin: The builds between which it began, or last regressed, if they are known.
         differs_from_acceptance: Whether it has an entry that did not cover its latest runs.
+        plans: The plans that showed it in the last session in which it occurred.
     """
 
     signature: str
@@ -215,6 +216,7 @@ class FailureGroup(Struct, frozen=True):
     former_signatures: tuple[str, ...] = ()
     origin: FailureOrigin | None = None
     differs_from_acceptance: bool = False
+    plans: tuple[str, ...] = ()
 
 
 class TriageReport(Struct, frozen=True):
@@ -516,6 +518,7 @@ def _build_failure_group(
         former_signatures=tuple(record.former_signatures),
         origin=_find_origin(tracker, tallies),
         differs_from_acceptance=sightings[-1].differs_from_acceptance,
+        plans=tuple(sightings[-1].plans),
     )
 
 

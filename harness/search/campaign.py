@@ -18,6 +18,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError, UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
@@ -234,9 +235,9 @@ class Campaign(Generic[R]):
             self._review_accepted_runs()
             plans = join_truncated(dict.fromkeys(plan.name for plan in self._source.plans))
             name = f"{plans} {self._options.executor.shard}".strip()
-            if gaps := self._source.list_gaps():
+            if gaps := self._list_gaps():
                 self._stats.search_gaps = {name: list(gaps)}
-            if untested := self._source.describe_untested():
+            if not self._has_stopped_early and (untested := self._source.describe_untested()):
                 self._stats.untested = {name: list(untested)}
             reasons = self._source.get_accepted_reasons()
             for signature, stats in self._stats.failures.items():
@@ -645,6 +646,15 @@ class Campaign(Generic[R]):
             self._has_unsaved_stats = False
             stamp_workflow_run(self._results_dir)
 
+    @property
+    def _has_stopped_early(self) -> bool:
+        """Whether the search was told to stop at a violation, and has found one."""
+        first_runs = (failure.runs[0] for failure in self._failures.values())
+        return self._options.fail_fast and any(run.exit_code == EXIT_FAILED for run in first_runs)
+
+    def _list_gaps(self) -> Sequence[Gap]:
+        return () if self._has_stopped_early else self._source.list_gaps()
+
     def _build_result(self) -> CampaignResult:
         tolerated = self._tolerated_exit_codes()
         exit_codes = [
@@ -652,7 +662,7 @@ class Campaign(Generic[R]):
             for run in self._outcomes
             if run.exit_code not in tolerated
         ]
-        gaps = self._source.list_gaps()
+        gaps = self._list_gaps()
         exit_codes += [EXIT_UNKNOWN for gap in gaps if not gap.is_accepted]
         if self._has_unsaved_stats:
             exit_codes.append(EXIT_UNKNOWN)

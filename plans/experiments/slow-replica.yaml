@@ -1,4 +1,4 @@
-title: A slow replica slows a chain, but not a quorum
+title: A slow replica delays every write of a chain, but only its own clients in a quorum
 description: >
   Every message between one of three replicas and the others is delayed. A chain's write enters and
   leaves the slow middle replica, so it takes two delays longer. A leader commits with the other

@@ -211,6 +211,7 @@ class Craq(StateMachineSystem):
             shards=chains,
             enabling_options=hints,
             chains=tuple(config.nodes for config in self.initial_layout.chains),
+            reads_only_at_tail=not options.apportioned,
         )
 
         self.join_position = options.join

@@ -6,6 +6,7 @@ import shlex
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from itertools import groupby
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from weaklink.harness.cli.layout import format_block, format_exit_counts, format
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
 from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.plan.lookup import name_plan_file
 from weaklink.harness.results.repro_command import executable_name, format_accept_command
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import NOT_RUN, TriageReport
@@ -93,11 +95,7 @@ def print_event(options: CampaignOptions, event: SearchEvent) -> None:
         case CampaignProgress():
             echo_progress(_format_progress(event), err=True)
         case SearchFinished(result):
-            _print_result(result)
-            if not result.passed:
-                for file in result.failed_plan_files:
-                    command = format_accept_command(str(file), options.overrides.results_dir)
-                    echo(f"Accept: {command} [--signature TEXT]")
+            _print_result(result, options)
 
 
 def _format_progress(progress: CampaignProgress) -> str:
@@ -111,29 +109,48 @@ def _format_progress(progress: CampaignProgress) -> str:
     return "; ".join(parts)
 
 
-def _print_result(result: CampaignResult) -> None:
+def _print_result(result: CampaignResult, options: CampaignOptions) -> None:
     if result.triage is None:
         return
     for matrix in result.matrices:
         print_matrix_summary(matrix)
     retried = set(result.retried) - result.accepted.keys()
     paragraphs = _format_statistics(result) if is_verbose() else []
-    paragraphs += _format_failure_groups(result.triage, result.failures, retried)
+    new, earlier = _format_failure_groups(result.triage, result.failures, retried)
+    paragraphs += earlier
     paragraphs += map(_format_accepted_runs, result.accepted.values())
     for entry in result.triage.obsolete_acceptances:
         heading = f"obsolete acceptance: {sanitize_line(entry.signature)}"
         paragraphs.append(format_block(heading, [sanitize_line(entry.advice)]) + "\n")
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
-    paragraphs += _format_untested(result)
+    if not (options.fail_fast and result.failures):
+        paragraphs += _format_untested(result)
     if result.episode_rate:
         paragraphs.append(result.episode_rate.describe())
     gaps = ["\n".join(gap.format_lines()) for gap in result.gaps]
-    if result.exit_code == EXIT_FAILED:  # The output must not end with another verdict.
+    failed_plans = () if result.passed else result.failed_plan_files
+    acceptance = format_accept_lines(failed_plans, options.overrides.results_dir)
+    if result.exit_code == EXIT_FAILED:  # The output ends with the findings.
         summary.print_totals(result.runs, [*paragraphs, *gaps])
+        echo("\n".join([*acceptance, "", *new]).rstrip())
         return
-    summary.print_totals(result.runs, paragraphs)
+    summary.print_totals(result.runs, [*new, *paragraphs])
     for gap in gaps:
         echo(gap, color="yellow")
+    for line in acceptance:
+        echo(line)
+
+
+def format_accept_lines(plan_files: Sequence[Path], results_dir: Path) -> list[str]:
+    """Return the command that accepts the failures, and the plans for it if there are several."""
+    names = [name_plan_file(file) for file in plan_files]
+    if not names:
+        return []
+    command = format_accept_command(names[0] if len(names) == 1 else "PLAN", results_dir)
+    lines = [f"Accept: {command} [--signature TEXT]"]
+    if len(names) > 1:
+        lines.append(f"  for each PLAN of: {shlex.join(names)}")
+    return lines
 
 
 def _format_statistics(result: CampaignResult) -> list[str]:
@@ -176,7 +193,7 @@ def _format_untested(result: CampaignResult) -> list[str]:
 
 def _format_failure_groups(
     triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
-) -> list[str]:
+) -> tuple[list[str], list[str]]:
     """Format a paragraph for each distinct failure, for the summary of a campaign.
 
     A campaign is one invocation of `fuzz` or `chaos`. A failure is included if it has just
@@ -186,8 +203,12 @@ def _format_failure_groups(
         triage: All known failures. The paragraphs follow the order and wording of the triage page.
         failures: The failed runs of this campaign, by failure signature.
         retried: The signatures of the failures whose saved plans were rerun.
+
+    Returns:
+        The paragraphs of the failures that have just occurred, and those of the others.
     """
-    paragraphs = []
+    occurred: list[str] = []
+    others: list[str] = []
     for group in triage.groups:
         failed_runs = failures.get(group.signature)
         latest = group.statuses[-1]
@@ -218,8 +239,9 @@ def _format_failure_groups(
                 "Reproduce": group.reproduce,
             }
         heading = f"{group.state}: {group.summary}"
+        paragraphs = occurred if failed_runs else others
         paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
-    return paragraphs
+    return occurred, others
 
 
 def _format_accepted_runs(runs: Sequence[RunResult]) -> str:

@@ -33,6 +33,9 @@ IMPRECISE_MARK = "~"
 _TOO_FEW = "-"
 _UNSERVED = "unserved"
 _LONG_STARTUP = 2 * SECOND  # A summary mentions a longer one.
+# It also mentions a median latency that the faults raised by this factor, and by this much.
+_SLOWDOWN_FACTOR = 3
+_MIN_SLOWDOWN = 5 * MS
 
 
 class PhaseTable(NamedTuple):
@@ -91,6 +94,27 @@ def summarize_performance(
     if not all(phase.has_precise_throughput for phase in phases.values()):
         lines.append(f"{IMPRECISE_MARK} imprecise: {IMPRECISION_REASON}")
     return lines
+
+
+def describe_slowdown(performance: RunPerformance) -> str:
+    """Describe the operation that the faults slowed most, or return "" if none was much slower."""
+    before = performance.phases.get(RunPhase.BEFORE)
+    during = performance.phases.get(RunPhase.DURING)
+    if before is None or during is None:
+        return ""
+    slowdowns = []
+    for name, figures in during.operations.items():
+        normal = before.operations.get(name, OperationFigures()).p50_ns
+        slow = figures.p50_ns
+        if normal and slow and slow >= max(_SLOWDOWN_FACTOR * normal, normal + _MIN_SLOWDOWN):
+            slowdowns.append((slow - normal, name, normal, slow))
+    if not slowdowns:
+        return ""
+    _, name, normal, slow = max(slowdowns)
+    return (
+        f"{sanitize_line(name)}: median {_round(normal / MS)} ms before the faults, and "
+        f"{_round(slow / MS)} ms during them"
+    )
 
 
 def find_slowest_operation(phases: Iterable[PhaseFigures]) -> str | None:

@@ -10,7 +10,9 @@ from xml.etree import ElementTree as xml
 
 import pytest
 
+from weaklink.harness.cli.commands.fuzz import format_accept_lines
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.lookup import find_bundled_plan
 
 Output = pytest.CaptureFixture[str]
 
@@ -138,3 +140,22 @@ def test_missing_program_is_named_without_the_value_of_a_variable(
     )
     output = capsys.readouterr().out
     assert "needs the program x${TOKEN}" in output and "sEcretValue99" not in output
+
+
+@pytest.mark.parametrize(("delay", "is_mentioned"), [("50ms", True), ("1ms", False)])
+def test_summary_has_the_latency_only_if_a_fault_raised_it(
+    capsys: Output, delay: str, is_mentioned: bool
+) -> None:
+    fault = f"{{fault: slow, targets: n2, delay: {delay}, at: 1s, duration: 1s}}"
+    plan = f"{{system: craq, workload: register, rate: 40, time_limit: 2s, nemesis: [{fault}]}}"
+    Path("slow.yaml").write_text(plan)
+    assert main(["run", "slow.yaml", "--seed", "1"]) == 0
+    assert ("ms before the faults, and" in capsys.readouterr().out) == is_mentioned
+
+
+def test_several_plans_share_one_accept_command_and_bundled_ones_have_their_names() -> None:
+    command, plans = format_accept_lines(
+        [find_bundled_plan("raft-kv"), Path("a.yaml")], Path("out")
+    )
+    assert " accept PLAN --results-dir out " in command
+    assert plans.endswith(": raft-kv a.yaml")

@@ -301,3 +301,19 @@ def test_fail_fast_starts_nothing_after_a_failure(capsys: Output) -> None:
     output = capsys.readouterr().out
     assert "1 run: 1 failed" in output
     assert "not yet; run `weaklink shrink" in output
+
+
+def test_summary_ends_with_the_finding_and_asks_for_no_more_time(capsys: Output) -> None:
+    Path("other.yaml").write_text(Path("split.yaml").read_text())
+    command = ["chaos", "split.yaml", "other.yaml", "--max-time", "1h", "--jobs", "1"]
+    assert main([*command, "--fail-fast"]) == 1
+    output = capsys.readouterr().out
+    assert output.splitlines()[-1].startswith("  Reproduce: ")
+    assert "plans-not-run" not in output + Path("results/index.html").read_text()
+
+
+def test_card_counts_the_plans_of_a_failure() -> None:
+    Path("other.yaml").write_text(Path("split.yaml").read_text())
+    for plan in ("split.yaml", "other.yaml"):
+        assert main(["chaos", plan, "--max-time", "0s", "--jobs", "1"]) == 1
+    assert " and 1 other plan." in Path("results/index.html").read_text()

@@ -189,7 +189,7 @@ def test_share_of_reads_that_ask_the_tail_is_the_time_that_their_key_is_dirty(
 def test_only_chains_have_a_share_of_reads_that_ask_the_tail() -> None:
     plan = {"workload": "register", "time_limit": "2s"}
     assert measure({**plan, "system": "raft"}).asked_tail is None
-    assert measure({**plan, "system": {"name": "craq", "apportioned": False}}).asked_tail == 0
+    assert measure({**plan, "system": {"name": "craq", "apportioned": False}}).asked_tail is None
 
 
 def test_table_shows_the_share_without_being_asked() -> None:
