@@ -135,8 +135,8 @@ families:
       - kind: replica-states
         title: Replicas that end with different data
         text: >
-          Each column is a replica, and each row is a key on which the replicas still disagree after
-          all faults have ended. A value is red unless most replicas have it.
+          The lanes show what happened to each node. The table has the keys on which the replicas
+          still disagree after all faults have ended, where a value is red unless most of them have it.
         source: {command: run, plan: craq-restart, time_limit: 6s, set: [system.bug=ack-before-fsync, *no_invariants]}
       - kind: element-duplicated
         title: Duplicated element
