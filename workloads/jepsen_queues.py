@@ -5,8 +5,9 @@ On a system without queues, each queue is emulated as a list that logs its puts 
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
+from functools import cached_property
 from itertools import count
 from random import Random
 from typing import Any
@@ -38,6 +39,44 @@ TAKE = "take"
 ACK = "got"
 
 
+class LoggedQueue:
+    """The state of a queue after a log of puts, takes and acknowledgments.
+
+    Attributes:
+        queued: The values that are still queued.
+        unacked: The values that were taken but not acknowledged, by the ID of the take.
+
+    >>> queue = LoggedQueue()
+    >>> queue.replay([["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7]])
+    >>> queue.queued, queue.unacked
+    (deque([6, 7]), {'a': 5})
+    >>> queue.replay([["put", 5], ["take", "a"], ["got", "a"]])
+    >>> queue.queued, queue.unacked
+    (deque([]), {})
+    """
+
+    def __init__(self) -> None:
+        self.queued: deque[Any] = deque()
+        self.unacked: dict[str, Any] = {}
+        self._replayed: list[Sequence[Any]] = []
+
+    def replay(self, log: Sequence[Sequence[Any]]) -> None:
+        """Take the state at the end of `log`. If it extends the last one, apply only the rest."""
+        if log[: len(self._replayed)] != self._replayed:
+            self.queued.clear()
+            self.unacked.clear()
+            self._replayed.clear()
+        for entry in log[len(self._replayed) :]:
+            action, value = entry
+            if action == PUT:
+                self.queued.append(value)
+            elif action == ACK:
+                self.unacked.pop(value, None)
+            elif self.queued:
+                self.unacked[value] = self.queued.popleft()
+            self._replayed.append(entry)
+
+
 class LogBackedQueueClient(OpAdapter):
     """A client that emulates a queue on an append-only list.
 
@@ -47,6 +86,11 @@ class LogBackedQueueClient(OpAdapter):
     """
 
     _take_count = 0
+
+    @cached_property
+    def _queues(self) -> defaultdict[Any, LoggedQueue]:
+        """Each queue as this client last read it, by key."""
+        return defaultdict(LoggedQueue)
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Run an `enqueue`, `dequeue` or `drain` operation."""
@@ -59,8 +103,9 @@ class LogBackedQueueClient(OpAdapter):
             return propagate_failure(op, response)
         if is_enqueue:
             return complete_ok(op, op.value, response)
-        queued, unacked = replay_queue_log(response.value[0][2] or ())
-        return complete_ok(op, [*unacked.values(), *queued], response)
+        queue = self._queues[op.key]
+        queue.replay(response.value[0][2] or [])
+        return complete_ok(op, [*queue.unacked.values(), *queue.queued], response)
 
     def _dequeue(self, op: Op) -> RecipeCoroutine:
         """Dequeue one value. Complete with None if the queue was empty."""
@@ -71,35 +116,12 @@ class LogBackedQueueClient(OpAdapter):
         )
         if response.type != OK:
             return propagate_failure(op, response)
-        _, unacked = replay_queue_log(response.value[1][2])
-        if take_id in unacked:
+        queue = self._queues[op.key]
+        queue.replay(response.value[1][2])
+        value = queue.unacked.get(take_id)
+        if take_id in queue.unacked:
             yield SubOp("txn", [["append", op.key, [ACK, take_id]]])
-        return complete_ok(op, unacked.get(take_id), response)
-
-
-def replay_queue_log(log: Iterable[Sequence[Any]]) -> tuple[deque[Any], dict[str, Any]]:
-    """Replay a log of puts, takes and acknowledgments, and return the queue's final state.
-
-    Returns:
-        The values that are still queued, and the values that were taken but not acknowledged, by
-            the ID of the take.
-
-    >>> log = [["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]]
-    >>> replay_queue_log(log)
-    (deque([7]), {'a': 5, 'c': 6})
-    >>> replay_queue_log([["put", 5], ["take", "a"], ["got", "a"]])
-    (deque([]), {})
-    """
-    queued: deque[Any] = deque()
-    unacked: dict[str, Any] = {}
-    for action, value in log:
-        if action == PUT:
-            queued.append(value)
-        elif action == ACK:
-            unacked.pop(value, None)
-        elif queued:
-            unacked[value] = queued.popleft()
-    return queued, unacked
+        return complete_ok(op, value, response)
 
 
 class QueueOptions(WorkloadOptions):

@@ -8,7 +8,7 @@ place, so a snapshot can share them with the live state.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, reduce
 from hashlib import blake2b
 from typing import Any
 
@@ -132,7 +132,7 @@ class KvStateMachine:
                 self._set(key, new)
                 return KvResult(current)
             case Extend(_, element) if _is_list(current):
-                self._set(key, [*(current or ()), element])
+                self._set(key, [*(current or ()), element], extends_list=True)
                 return KvResult(element)
             case Add(_, amount) if _can_increment(current):
                 self._set(key, (current or 0) + amount)
@@ -155,8 +155,9 @@ class KvStateMachine:
                     elements = staged[key] or ()
                     staged[key] = [*elements, value]
             results.append([f, key, staged[key] if f == READ else value])
+        replaced = {key for f, key, _ in micro_ops if f in (WRITE, DELETE)}
         for key in dict.fromkeys(key for f, key, _ in micro_ops if f != READ):
-            self._set(key, staged[key])
+            self._set(key, staged[key], extends_list=key not in replaced)
         return KvResult(results)
 
     def query(self, query: KvGet) -> KvResult:
@@ -202,13 +203,24 @@ class KvStateMachine:
             "command": {"type": type(command).__name__, **asdict(command)},
         }
 
-    def _set(self, key: Any, value: Any) -> None:
-        """Set a key's value, and update the digest of the whole state."""
+    def _set(self, key: Any, value: Any, *, extends_list: bool = False) -> None:
+        """Set a key's value, and update the digest of the whole state.
+
+        A list's hash is a chain over its elements. If `extends_list`, the new list begins with the
+        current one, so only the other elements are hashed.
+        """
+        current = self.values.get(key)
+        if extends_list and current:
+            item_hash = reduce(hash_item, value[len(current) :], self._item_hashes[key])
+        elif isinstance(value, (list, tuple)):
+            item_hash = reduce(hash_item, value, hash_item(key))
+        else:
+            item_hash = hash_item(key, value)
         if key in self.values:
             self.digest ^= self._item_hashes[key]
         self.values[key] = value
-        self._item_hashes[key] = hash_item(key, value)
-        self.digest ^= self._item_hashes[key]
+        self._item_hashes[key] = item_hash
+        self.digest ^= item_hash
 
 
 def _is_list(value: Any) -> bool:

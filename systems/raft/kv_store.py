@@ -222,6 +222,8 @@ class KvReplica(ReplicatedService):
     from local state after it reaches the leader's read index, which makes it linearizable.
     """
 
+    keeps_results = False  # Each read of a growing list would keep another copy of it.
+
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._pending_writes: dict[tuple[str, int], tuple[NodeId, KvWrite[Any], Nanos]] = {}

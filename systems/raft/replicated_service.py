@@ -102,6 +102,7 @@ class ReplicatedService(NodeStateMachine):
     """
 
     raft_type: type[RaftNode[Any]] = RaftNode
+    keeps_results = True  # Whether `result_at` and the dump need the result of each entry.
 
     def __init__(
         self,
@@ -358,7 +359,8 @@ class ReplicatedService(NodeStateMachine):
         if entry.command is not None:
             result = self.machine.apply(entry, self.applied_position)
         self._digests.append(self.machine.digest)
-        self._applied_entries.append((self.last_applied, entry, result))
+        kept_result = result if self.keeps_results else None
+        self._applied_entries.append((self.last_applied, entry, kept_result))
         if entry.command is not None:
             self.on_applied(entry, result)
         elif entry.config is not None:
