@@ -22,8 +22,8 @@ from matplotlib.path import Path
 from matplotlib.text import Text
 from matplotlib.transforms import Bbox
 
+from tests.support.matplotlib_painter import paint_figure
 from weaklink.harness.report.plots.figures import use_plot_style
-from weaklink.harness.report.plots.png import paint_figure
 from weaklink.harness.report.plots.sketch import Sketch
 
 ELLIPSIS = "…"
@@ -33,7 +33,7 @@ _MAX_SAMPLE_GAP = 25.0  # Between a sample and its text, including the arrowhead
 
 
 def paint_sketch(sketch: Sketch) -> Figure:
-    """Return the figure of which a sketch's PNG file is made."""
+    """Return a figure with the shapes of a sketch."""
     with use_plot_style():
         return paint_figure(sketch.shapes, sketch.width, sketch.height)
 

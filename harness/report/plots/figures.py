@@ -59,14 +59,9 @@ def save_figure(figure: Figure, path: Path) -> None:
     buffer = BytesIO()
     figure.savefig(buffer, format="svg", metadata=_SVG_METADATA)
     write_atomic(path, buffer.getvalue())
-    write_atomic(path.with_suffix(".png"), encode_png(figure))
-
-
-def encode_png(figure: Figure) -> bytes:
-    """Return the content of a figure's PNG file."""
     buffer = BytesIO()
     figure.savefig(buffer, format="png", dpi=DPI, metadata={"Comment": FileKind.PLOT.marker})
-    return buffer.getvalue()
+    write_atomic(path.with_suffix(".png"), buffer.getvalue())
 
 
 def create_figure(width: float, height: float) -> Figure:

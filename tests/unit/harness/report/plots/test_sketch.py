@@ -10,10 +10,10 @@ from xml.etree import ElementTree
 
 import numpy as np
 import pytest
-from PIL import Image
+from PIL import Image, ImageOps
 
 from tests.support.browser import Browser
-from tests.support.figure_geometry import list_texts, paint_sketch
+from weaklink.harness.report.plots.figures import DPI
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.shapes import DASHES, Area, ShapeStyle
 from weaklink.harness.report.plots.sketch import Sketch
@@ -38,21 +38,20 @@ def test_markup_in_a_text_stays_text_in_the_file_and_on_the_page(tmp_path: Path)
     assert element.get("aria-label") == '"><script>'
 
 
-@pytest.mark.slow
-def test_markup_in_a_text_stays_text_in_the_png() -> None:
-    figure = paint_sketch(sketch_markup())
-    assert list_texts(figure) == [SHOWN_MARKUP]
-    assert not figure.axes[0].texts[0].get_parse_math()
+def test_markup_in_a_text_stays_text_in_the_png(tmp_path: Path) -> None:
+    sketch_markup().save(tmp_path / "plot.svg", png=True)
+    left, _, right, _ = ImageOps.invert(Image.open(tmp_path / "plot.png")).getbbox()
+    assert (right - left) * 72 / DPI == pytest.approx(Font(9).measure(SHOWN_MARKUP), abs=3)
 
 
 @pytest.mark.slow
-def test_plots_of_a_failure_need_matplotlib_only_for_the_png(tmp_path: Path) -> None:
+def test_plots_of_a_failure_do_not_import_matplotlib(tmp_path: Path) -> None:
     program = f"""
 import sys
 from pathlib import Path
 from weaklink.harness.report import run_report
 from weaklink.harness.report.plots import latency, rate, sketch, timeline
-sketch.Sketch(10, 10).save(Path({str(tmp_path / "plot.svg")!r}))
+sketch.Sketch(10, 10).save(Path({str(tmp_path / "plot.svg")!r}), png=True)
 assert "matplotlib" not in sys.modules
 """
     subprocess.run([sys.executable, "-c", program], check=True)
