@@ -79,20 +79,30 @@ def describe_conflict(left: StateSample, right: StateSample, formatter: ValueFor
     return "; ".join(differences)
 
 
-def find_first_conflict(samples: Iterable[StateSample]) -> tuple[StateSample, StateSample] | None:
-    """Return the first two samples in which replicas differ after the same entry, earlier first.
+class ConflictFinder:
+    """Finds two samples in which replicas differ after the same entry.
 
-    `samples` are in time order. Replicas without a log have no position, and are not compared.
+    Replicas without a log have no position, and are not compared.
     """
-    seen: dict[tuple[object, int], dict[tuple[NodeId, str], StateSample]] = {}
-    for sample in samples:
-        if sample.position:
-            earlier = seen.setdefault((sample.group, sample.position), {})
-            for other in earlier.values():
-                if other.node != sample.node and other.digest != sample.digest:
-                    return other, sample
-            earlier.setdefault((sample.node, sample.digest), sample)
-    return None
+
+    def __init__(self) -> None:
+        self._seen: dict[tuple[object, int], dict[tuple[NodeId, str], StateSample]] = {}
+
+    def add(self, samples: Iterable[StateSample]) -> tuple[StateSample, StateSample] | None:
+        """Take more samples in time order, and return the first conflict, earlier sample first."""
+        for sample in samples:
+            if sample.position:
+                earlier = self._seen.setdefault((sample.group, sample.position), {})
+                for other in earlier.values():
+                    if other.node != sample.node and other.digest != sample.digest:
+                        return other, sample
+                earlier.setdefault((sample.node, sample.digest), sample)
+        return None
+
+
+def find_first_conflict(samples: Iterable[StateSample]) -> tuple[StateSample, StateSample] | None:
+    """Return the first conflict among all of a run's samples; see `ConflictFinder`."""
+    return ConflictFinder().add(samples)
 
 
 def find_departure(

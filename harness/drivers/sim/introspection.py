@@ -5,13 +5,14 @@ from __future__ import annotations
 import sys
 from array import array
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from random import Random
 from types import CodeType, FrameType, NoneType
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.recording.recorded_steps import CollectionSize, RecordedStep
@@ -20,9 +21,17 @@ MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
 MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.
 _IMMUTABLE_TYPES = (int, str, float, bytes, tuple, frozenset)
 _COMMON_IMMUTABLE_TYPES = frozenset({*_IMMUTABLE_TYPES, bool, NoneType})
-_COUNTED_TYPES = (list, deque, array, set)
 
-FieldSnapshot = dict[str, Any]  # Values by field path, such as ".raft.log.base".
+# The kinds of values. The members of an enum take several times longer to look up.
+_IGNORED = "ignored"
+_IMMUTABLE = "immutable"
+_SET = "set"
+_SEQUENCE = "sequence"
+_DICT = "dict"
+_OBJECT = "object"
+
+# The fields of each part, by its path, such as ".raft.log", and whether it is a dict.
+FieldSnapshot = dict[tuple[str, bool], dict[Any, Any]]
 
 
 class FunctionProfiler:
@@ -74,62 +83,84 @@ def _system_function_name(frame: FrameType) -> str:
 
 
 def snapshot_fields(machine: Any) -> FieldSnapshot:
-    """Return a state machine's fields by path, in a form that is cheap to compare.
+    """Return the fields of a state machine and of its parts, in a form that is cheap to compare.
 
     Lists and large collections are represented by their length.
     """
-    fields: FieldSnapshot = {}
+    snapshot: FieldSnapshot = {}
     visited = {id(machine)}
     queue = deque([("", machine, 0)] if machine is not None else [])
     while queue:
         path, obj, depth = queue.popleft()
         is_dict = type(obj) is dict
-        for name, value in _list_attributes(obj):
-            field_path = f"{path}[{name}]" if is_dict else f"{path}.{name}"
-            if type(value) in _COMMON_IMMUTABLE_TYPES:  # A shortcut for most fields.
-                fields[field_path] = value
-            elif callable(value):
+        fields = _copy_attributes(obj)
+        snapshot[path, is_dict] = fields
+        for name in [name for name in fields if type(fields[name]) not in _COMMON_IMMUTABLE_TYPES]:
+            value = fields[name]
+            kind = _classify(type(value))  # type: ignore[arg-type]
+            if kind is _IMMUTABLE:
                 continue
-            elif isinstance(value, _IMMUTABLE_TYPES):
-                fields[field_path] = value
-            elif isinstance(value, Struct) and value.__struct_config__.frozen:
-                fields[field_path] = value
-            elif isinstance(value, set) and len(value) <= MAX_COMPARED_ITEMS:
-                fields[field_path] = frozenset(value)
-            elif isinstance(value, _COUNTED_TYPES):
-                fields[field_path] = CollectionSize(len(value))
-            elif isinstance(value, dict) and (
-                len(value) > MAX_COMPARED_ITEMS or depth >= MAX_FIELD_DEPTH
-            ):
-                fields[field_path] = CollectionSize(len(value))
-            elif depth < MAX_FIELD_DEPTH and id(value) not in visited:
-                visited.add(id(value))
-                queue.append((field_path, value, depth + 1))
-    return fields
+            if kind is _SET and len(value) <= MAX_COMPARED_ITEMS:
+                fields[name] = frozenset(value)
+            elif kind is _SET or kind is _SEQUENCE:
+                fields[name] = CollectionSize(len(value))
+            elif kind is _DICT and (len(value) > MAX_COMPARED_ITEMS or depth >= MAX_FIELD_DEPTH):
+                fields[name] = CollectionSize(len(value))
+            else:
+                del fields[name]
+                if kind is not _IGNORED and depth < MAX_FIELD_DEPTH and id(value) not in visited:
+                    visited.add(id(value))
+                    queue.append((_join_path(path, is_dict, name), value, depth + 1))
+    return snapshot
 
 
-def _list_attributes(obj: Any) -> Iterable[tuple[Any, Any]]:
-    """Return the `(name, value)` pairs of an object's attributes, or the items of a dict."""
+@cache
+def _classify(value_type: type) -> str:
+    """Return how the values of a type are compared."""
+    if "__call__" in dir(value_type) or issubclass(value_type, Random):
+        return _IGNORED
+    if issubclass(value_type, _IMMUTABLE_TYPES):
+        return _IMMUTABLE
+    if issubclass(value_type, Struct) and value_type.__struct_config__.frozen:
+        return _IMMUTABLE
+    if issubclass(value_type, set):
+        return _SET
+    if issubclass(value_type, (list, deque, array)):
+        return _SEQUENCE
+    return _DICT if issubclass(value_type, dict) else _OBJECT
+
+
+def _copy_attributes(obj: Any) -> dict[Any, Any]:
+    """Return an object's attributes by name, or a copy of a dict."""
     if isinstance(obj, dict):
-        return obj.items()
-    if isinstance(obj, Random):
-        return ()
-    if hasattr(obj, "__dict__") and not isinstance(obj, Struct):  # A struct's has only caches.
-        return list(vars(obj).items())
-    names = getattr(obj, "__struct_fields__", None) or getattr(obj, "__slots__", ())
-    return [(name, getattr(obj, name, None)) for name in names]
+        return dict(obj)
+    if isinstance(obj, Struct):  # Its `__dict__` has only caches.
+        return structs.asdict(obj)
+    if hasattr(obj, "__dict__"):
+        return dict(vars(obj))
+    return {name: getattr(obj, name, None) for name in getattr(obj, "__slots__", ())}
+
+
+def _join_path(path: str, is_dict: bool, name: Any) -> str:
+    return f"{path}[{name}]" if is_dict else f"{path}.{name}"
 
 
 def diff_fields(
     before: FieldSnapshot, after: FieldSnapshot, now: Nanos
 ) -> dict[str, tuple[Any, Any]]:
-    """Return `{field name: (old, new)}` for the fields that differ between two snapshots.
+    """Return `{field path: (old, new)}` for the fields that differ between two snapshots.
 
     A field whose new value equals `now` is omitted, because such a field is only a timestamp.
     """
     changes = {}
-    for name, new in (dict.fromkeys(before) | after).items():
-        old = before.get(name)
-        if old is not new and old != new and (new != now or not now):
-            changes[name.removeprefix(".")] = (old, new)
+    for part in before | after:
+        old_fields = before.get(part, {})
+        new_fields = after.get(part, {})
+        if old_fields == new_fields:
+            continue
+        for name in old_fields | new_fields:
+            old = old_fields.get(name)
+            new = new_fields.get(name)
+            if old is not new and old != new and (new != now or not now):
+                changes[_join_path(*part, name).removeprefix(".")] = (old, new)
     return changes

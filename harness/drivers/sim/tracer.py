@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.drivers.sim.divergence import (
+    ConflictFinder,
     StateSample,
     describe_conflict,
     find_departure,
@@ -56,12 +57,14 @@ def sample_until_divergence(
     """
     run = SimRun(replace(config, directory=None), interpreter)
     samples: list[StateSample] = []
+    conflicts = ConflictFinder()
 
     def take_samples() -> None:
+        first_new = len(samples)
         for name, machine in run.cluster.durable_machines().items():
             if state := machine.dump():
                 samples.append(make_sample(run.time(), name, state))
-        if run.time() >= end or find_first_conflict(samples):
+        if run.time() >= end or conflicts.add(samples[first_new:]):
             raise StopReplay
 
     run.call_periodically(max(MS, end // STATE_SAMPLES), take_samples)
