@@ -111,3 +111,13 @@ def _random_command(rng: Random, i: int) -> Any:
         Txn([("append", "l" + key, i), ("r", "l0", None)]),
     ]
     return rng.choice(commands)
+
+
+def test_digest_of_a_list_does_not_depend_on_how_it_was_built() -> None:
+    appended, _ = apply_commands(Extend("k", 1), Txn([("append", "k", 2), ("append", "k", 3)]))
+    written, _ = apply_commands(Extend("k", 9), Txn([("w", "k", [1, 2]), ("append", "k", 3)]))
+    restored = KvStateMachine()
+    restored.restore(appended.snapshot())
+    assert appended.digest == written.digest == restored.digest
+    for other in ([1, 3, 2], [1, 2], [[1, 2], 3], [1, 2, 3.0]):
+        assert apply_commands(Put("k", other))[0].digest != appended.digest
