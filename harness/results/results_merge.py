@@ -7,9 +7,12 @@ Their directories are untrusted, so no link out of them is followed.
 from __future__ import annotations
 
 import filecmp
+import os
 import shutil
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
+from itertools import groupby
+from operator import attrgetter
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -21,6 +24,7 @@ from weaklink.harness.results.atomic_files import open_atomic, write_atomic
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.results.run_directory import (
     PLAN_FILE,
+    RESULTS_FILE,
     format_directory_name,
     iter_shareable_files,
     safe_read_bytes,
@@ -90,12 +94,35 @@ def _copy_runs(job_dir: Path, results_dir: Path) -> dict[str, str]:
         name = _choose_run_name(run_dir, started, results_dir / plan)
         if name != run_dir.name:
             renamed[f"{plan}/{run_dir.name}"] = f"{plan}/{name}"
-        for path in iter_shareable_files(run_dir):
-            target = _prepare_target(results_dir, Path(plan, name, path.relative_to(run_dir)))
-            # An earlier merge may have got a truncated copy of the same file.
-            if not target.exists() or target.stat().st_size < path.stat().st_size:
-                _copy_file(path, target)
+        _copy_run(run_dir, results_dir, results_dir / plan / name)
     return renamed
+
+
+def _copy_run(run_dir: Path, results_dir: Path, target_run: Path) -> None:
+    """Copy the files of a run that `target_run` lacks, or of which it has a truncated copy.
+
+    Resolving a path costs more than copying a small file, so a directory is checked only once.
+    The plan and the results identify a run, so they appear atomically.
+    """
+    for source_dir, paths in groupby(iter_shareable_files(run_dir), key=attrgetter("parent")):
+        target_dir = target_run / source_dir.relative_to(run_dir)
+        ensure_inside(results_dir, target_dir)
+        target_dir.mkdir(parents=True, exist_ok=True)
+        existing = set(os.listdir(target_dir))
+        for path in paths:
+            if path.name in existing or path.name in (PLAN_FILE, RESULTS_FILE):
+                target = target_dir / path.name
+                ensure_inside(results_dir, target)
+                if not target.exists() or target.stat().st_size < path.stat().st_size:
+                    _copy_file(path, target)
+            else:
+                _create_copy(path, os.path.join(target_dir, path.name))
+
+
+def _create_copy(source: Path, target: str) -> None:
+    """Copy a file to a new name. If this is interrupted, the next merge completes the copy."""
+    with open(source, "rb", buffering=0) as original, open(target, "xb") as copy:
+        shutil.copyfileobj(original, copy)  # Exclusive creation never follows a link.
 
 
 def _copy_file(source: Path, target: Path) -> None:

@@ -518,11 +518,18 @@ def walk_files(directory: Path) -> Iterator[Path]:
     """Yield the regular files below a directory, without following links."""
     if directory.is_symlink():
         return
-    for parent, _, names in os.walk(directory):
-        for name in names:
-            path = Path(parent, name)
-            if path.is_file() and not path.is_symlink():
-                yield path
+    pending = [directory]
+    while pending:
+        parent = pending.pop()
+        try:
+            entries = list(os.scandir(parent))  # An entry knows its type without a system call.
+        except OSError:
+            continue
+        for entry in entries:
+            if entry.is_file(follow_symlinks=False):
+                yield parent / entry.name
+            elif entry.is_dir(follow_symlinks=False):
+                pending.append(parent / entry.name)
 
 
 def discard_run(run_dir: RunDirectory) -> None:
