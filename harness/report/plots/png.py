@@ -10,7 +10,7 @@ from functools import cache, lru_cache
 from importlib.util import find_spec
 from io import BytesIO
 from itertools import cycle, pairwise
-from math import ceil, dist
+from math import ceil, cos, dist, radians, sin
 from pathlib import Path
 from typing import NamedTuple
 
@@ -95,9 +95,7 @@ class _Painter:
         fill = _to_rgba(style.fill, style)
         self._draw.rounded_rectangle(self._to_box(area), round(radius * self._scale), fill)
         if style.is_dashed:
-            top = [(area.left, area.top), (area.right, area.top)]
-            bottom = [(area.right, area.bottom), (area.left, area.bottom)]
-            self._paint_border(top + bottom, style)
+            self._paint_border(_trace_box(area, radius), style)
         elif style.border != NO_COLOR and style.border_width:
             margin = style.border_width / 2
             self._draw.rounded_rectangle(
@@ -149,6 +147,19 @@ def _to_rgba(color: str, style: ShapeStyle) -> tuple[int, ...]:
     if color == NO_COLOR:
         return 0, 0, 0, 0
     return *ImageColor.getrgb(color)[:3], round(255 * style.opacity)
+
+
+def _trace_box(area: Area, radius: float) -> list[Point]:
+    """Return points along a rounded box, clockwise from where SVG begins its dashes."""
+    left = area.left + radius
+    top = area.top + radius
+    right = area.right - radius
+    bottom = area.bottom - radius
+    points = [(left, area.top)]
+    for quarter, (x, y) in enumerate([(right, top), (right, bottom), (left, bottom), (left, top)]):
+        angles = (radians(90 * quarter + degrees) for degrees in (0, 30, 60, 90))
+        points += [(x + radius * sin(angle), y - radius * cos(angle)) for angle in angles]
+    return points
 
 
 def _split_into_dashes(
