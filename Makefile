@@ -10,7 +10,7 @@ INSTALL := $(BIN)/python scripts/install.py
 SELECTION := $(if $(SHARD),--shard $(SHARD)) $(PART)
 BUDGET ?= 30m
 # The other benchmarks in bench/performance take hours, or need an older commit to compare with.
-BENCHMARKS := checker history_formats transaction_checker simulator live_driver
+BENCHMARKS := scaling checker simulator live_driver
 # Installing the package compiles these, so a change to one of them installs it again.
 NATIVE_SOURCES := hatch_build.py harness/drivers/live/native/c_sources.py $(wildcard harness/drivers/*/native/*.c apps/*/native/*.c) \
 	harness/base/c_types.pxd $(shell grep -rl --include='*.py' 'from cython.cimports' checker harness $(wildcard apps))

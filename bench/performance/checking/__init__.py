@@ -1,1 +1,1 @@
-"""The histories, the Porcupine program and the page of the checker benchmark."""
+"""The histories and the Porcupine program of the checker benchmark."""

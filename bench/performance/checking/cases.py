@@ -1,4 +1,4 @@
-"""The cases of the checker benchmark: generated histories and their targets."""
+"""The cases of the checker benchmark, and their generated histories."""
 
 from __future__ import annotations
 
@@ -17,21 +17,17 @@ MEAN_PAUSE_NS = 100_000  # Between two operations of a client.
 
 
 class CheckCase(NamedTuple):
-    """A history of a compare-and-set register, and the targets for checking it.
+    """A history of a compare-and-set register.
 
     Attributes:
         ops: The number of operations. Each has two lines.
         clients: The number of concurrent clients.
         has_stale_read: Whether the history is invalid, because of one stale read.
-        target_units: The CPU time in U. None means that the target is that for startup.
-        target_mb: The peak memory, or None for no target.
     """
 
     ops: int
     clients: int
     has_stale_read: bool
-    target_units: float | None
-    target_mb: int | None = None
 
     @property
     def name(self) -> str:
@@ -40,17 +36,15 @@ class CheckCase(NamedTuple):
 
 
 CASES = (
-    CheckCase(5, 5, False, None),
-    CheckCase(1_000, 5, True, 0.3),
-    CheckCase(10_000, 5, False, 0.3),
-    CheckCase(10_000, 5, True, 0.4),
-    CheckCase(10_000, 10, True, 0.5),
-    CheckCase(10_000, 50, False, 0.7),
-    CheckCase(10_000, 50, True, 0.7),
-    CheckCase(100_000, 5, False, 0.5),
-    CheckCase(100_000, 5, True, 0.7),
-    CheckCase(1_000_000, 5, False, 2.5, 700),
-    CheckCase(1_000_000, 5, True, 3.0, 1000),
+    CheckCase(1_000, 5, False),
+    CheckCase(1_000, 5, True),
+    CheckCase(10_000, 5, False),
+    CheckCase(10_000, 5, True),
+    CheckCase(10_000, 10, True),
+    CheckCase(10_000, 50, False),
+    CheckCase(100_000, 5, False),
+    CheckCase(100_000, 5, True),
+    CheckCase(1_000_000, 5, False),
 )
 
 

@@ -1,20 +1,11 @@
-"""Measure `weaklink check` on the same histories in each format, relative to JSON Lines.
-
-    python -m bench.performance.history_formats
-    python -m bench.performance.history_formats --only "^register: (EDN|CSV)" --repeats 1
-
-docs/measurements.md has the results. The exit code is 1 if a verdict is wrong.
-"""
+"""Generate histories of several workloads, and write them in each format that `check` reads."""
 
 from __future__ import annotations
 
-import argparse
 import csv
 import json
-import os
 import re
 import sys
-import tempfile
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import partial
@@ -22,7 +13,6 @@ from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple, TextIO
 
-from bench.performance.process_tree import ProcessTreeUsage, measure_command, median_usage
 from weaklink.harness.base.gc_paused import gc_paused
 
 Event = dict[str, Any]
@@ -31,7 +21,6 @@ Convert = Callable[[int], Any]  # Gives the value that stands for an integer.
 
 CLIENTS = 5
 FAULT_INTERVAL = 100  # A fault and an exception follow this many operations.
-TARGET_RATIO = 2
 STACK_TRACE = " ".join(f'[jepsen.core$run_BANG_$fn__{i} invoke "core.clj" {i}]' for i in range(30))
 
 
@@ -156,100 +145,34 @@ def _format_timestamp(time: int) -> str:
     return datetime.fromtimestamp(1_790_000_000 + time / 1e9, UTC).isoformat()
 
 
-class FormatVariant(NamedTuple):
-    """A way to write a history."""
-
-    write: Callable[[list[Event], TextIO], None]
-    convert: Convert = int
-
-
-class FormatCase(NamedTuple):
-    """A history, the model and exit code of its check, and whether its values can have any type."""
+class HistoryCase(NamedTuple):
+    """A history, how it is written, and the model and the exit code of its check."""
 
     generate: Callable[[int, Convert], Operations]
     model: str
+    write: Callable[[list[Event], TextIO], None] = write_jsonl
+    convert: Convert = int
     exit_code: int = 0
-    has_any_values: bool = True
+
+    def save(self, path: Path, count: int) -> None:
+        """Write the history with `count` operations."""
+        with gc_paused(), path.open("w", newline="") as file:
+            self.write(schedule_events(self.generate(count, self.convert)), file)
 
 
-BASELINE = "JSON Lines"
-VARIANTS = {
-    BASELINE: FormatVariant(write_jsonl),
-    "EDN": FormatVariant(write_edn),
-    "CSV, operations": FormatVariant(write_operation_csv),
-    "CSV, ISO times": FormatVariant(partial(write_operation_csv, format_time=_format_timestamp)),
-    "CSV, events": FormatVariant(write_event_csv),
-    "Strings": FormatVariant(write_jsonl, "v{}".format),
-    "Maps": FormatVariant(write_jsonl, lambda number: {"id": number, "by": "a"}),
-}
-CASES = {
-    "register": FormatCase(partial(generate_register, values=5, is_stale=False), "register"),
-    "register, stale read": FormatCase(
-        partial(generate_register, values=5, is_stale=True), "register", 1
+REGISTER = HistoryCase(partial(generate_register, values=sys.maxsize, is_stale=False), "register")
+HISTORIES = {
+    "unique values": REGISTER,
+    "EDN": REGISTER._replace(write=write_edn),
+    "CSV of events": REGISTER._replace(write=write_event_csv),
+    "CSV with ISO times": REGISTER._replace(
+        write=partial(write_operation_csv, format_time=_format_timestamp)
     ),
-    "register, unique values": FormatCase(
-        partial(generate_register, values=sys.maxsize, is_stale=False), "register"
+    "maps as values": REGISTER._replace(convert=lambda number: {"id": number, "by": "a"}),
+    "a stale read": REGISTER._replace(
+        generate=partial(generate_register, values=sys.maxsize, is_stale=True), exit_code=1
     ),
-    "list-append": FormatCase(generate_appends, "list-append"),
-    "bank": FormatCase(generate_transfers, "bank:200", has_any_values=False),
-    "set": FormatCase(generate_adds, "set-full", has_any_values=False),
+    "list-append": HistoryCase(generate_appends, "list-append"),
+    "bank": HistoryCase(generate_transfers, "bank:200"),
+    "set": HistoryCase(generate_adds, "set-full"),
 }
-
-
-def measure_case(
-    case: FormatCase, names: list[str], count: int, repeats: int
-) -> dict[str, ProcessTreeUsage]:
-    """Check the named variants of a history in turn, and return the median usage of each."""
-    samples: dict[str, list[ProcessTreeUsage]] = {name: [] for name in names}
-    program = Path(sys.executable).with_name("weaklink")
-    with tempfile.TemporaryDirectory() as directory:
-        for name in names:
-            write, convert = VARIANTS[name]
-            with gc_paused(), Path(directory, name).open("w", newline="") as file:
-                write(schedule_events(case.generate(count, convert)), file)
-        for name in names * repeats:
-            usage = measure_command(
-                [program, "check", Path(directory, name), "--model", case.model]
-            )
-            if usage.exit_code != case.exit_code:
-                sys.exit(f"wrong verdict for {name}:\n{usage.output}")
-            samples[name].append(usage)
-    return {name: median_usage(usages) for name, usages in samples.items()}
-
-
-def _format_usage(usage: ProcessTreeUsage | None, baseline: ProcessTreeUsage) -> str:
-    if usage is None:
-        return ""
-    if usage is baseline:
-        return f"{usage.cpu_s:.2f} s, {usage.peak_mb:.0f} MB"
-    ratios = usage.cpu_s / baseline.cpu_s, usage.peak_mb / baseline.peak_mb
-    return ", ".join(f"**{r:.1f}**" if r > TARGET_RATIO else f"{r:.1f}" for r in ratios)
-
-
-def main() -> None:
-    """Print one row for each selected history."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--only", default="", help='a regex that selects from "HISTORY: FORMAT"')
-    parser.add_argument("--operations", type=int, default=100_000, help="in each history")
-    parser.add_argument("--repeats", type=int, default=3, help="runs for each file")
-    args = parser.parse_args()
-    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode.
-    print(f"| History | {' | '.join(VARIANTS)} |\n|{'---|' * (len(VARIANTS) + 1)}")
-    for title, case in CASES.items():
-        names = [
-            name
-            for name, variant in VARIANTS.items()
-            if name != BASELINE
-            and re.search(args.only, f"{title}: {name}")
-            and (case.has_any_values or variant.convert is int)
-        ]
-        if names:
-            usages = measure_case(case, [BASELINE, *names], args.operations, args.repeats)
-            cells = (_format_usage(usages.get(name), usages[BASELINE]) for name in VARIANTS)
-            print(f"| {title} | {' | '.join(cells)} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,0 +1,73 @@
+"""Keep the latest result of each case, and summarize them in tables."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from statistics import median
+
+from msgspec import Struct, json
+
+from bench.performance import page
+from bench.performance.process_tree import ProcessTreeUsage
+from bench.performance.scaling.cases import SYSTEMS, Case
+from weaklink.harness.results.atomic_files import exclusive_lock
+
+LOG = Path(__file__).with_name("results.jsonl")
+TITLES = ("Command", "Small input", "Cost", "Ten times the input")
+_WORKLOAD_TITLES = ("System", "Workloads", "Median, small", "Median, large", "Largest growth")
+
+
+class Result(Struct, frozen=True):
+    """The usage of a case at each size. `large` is None if it has no input to enlarge."""
+
+    name: str
+    small: ProcessTreeUsage
+    large: ProcessTreeUsage | None
+
+    @property
+    def growth(self) -> float:
+        """The factor by which the CPU time or the memory grew, whichever is greater."""
+        large = self.large or self.small
+        return max(large.cpu_s / self.small.cpu_s, large.peak_mb / self.small.peak_mb)
+
+
+def load_results() -> dict[str, Result]:
+    """Return the saved results by name."""
+    results = json.Decoder(Result).decode_lines(LOG.read_bytes())
+    return {result.name: result for result in results}
+
+
+def save_result(result: Result) -> None:
+    """Save a result in place of the previous one of its case."""
+    with exclusive_lock(LOG.parent):
+        results = load_results() | {result.name: result}
+        LOG.write_bytes(json.Encoder().encode_lines(results[name] for name in sorted(results)))
+
+
+def list_cells(case: Case, result: Result) -> list[str]:
+    """Return a case's row, with the columns of TITLES."""
+    large = page.format_usage(result.large) if result.large else ""
+    return [case.name, case.size, page.format_usage(result.small), large]
+
+
+def format_tables(cases: Sequence[Case], results: Mapping[str, Result]) -> tuple[str, str]:
+    """Return a table of the commands, and one that summarizes each system's workloads."""
+    measured = [case for case in cases if case.name in results]
+    commands = [list_cells(case, results[case.name]) for case in measured if not case.system]
+    systems = [
+        [f"`{system}`", *_summarize_workloads(workloads)]
+        for system in SYSTEMS
+        if (workloads := [results[case.name] for case in measured if case.system == system])
+    ]
+    return page.format_table(TITLES, commands), page.format_table(_WORKLOAD_TITLES, systems)
+
+
+def _summarize_workloads(results: Sequence[Result]) -> list[str]:
+    worst = max(results, key=lambda result: result.growth)
+    return [
+        str(len(results)),
+        page.format_seconds(median(result.small.cpu_s for result in results)),
+        page.format_seconds(median(result.large.cpu_s for result in results if result.large)),
+        f"{worst.growth:.1f} times, {worst.name.split()[0]}",
+    ]
