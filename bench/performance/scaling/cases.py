@@ -35,14 +35,14 @@ class Case(NamedTuple):
         size: Describes the small input.
         prepare: Creates the input, and returns the shell command.
         exit_codes: Any other code means that the command has not done its work.
-        system: The bundled system, if the case is one of its workloads.
+        group: The row of the summary that covers the case.
     """
 
     name: str
     size: str
     prepare: Callable[[Inputs], str]
     exit_codes: tuple[int, ...] = (EXIT_OK,)
-    system: str = ""
+    group: str = "Commands"
 
 
 def _command(name: str, size: str, template: str, codes: tuple[int, ...] = (EXIT_OK,)) -> Case:
@@ -56,7 +56,7 @@ def _function(name: str, size: str, template: str) -> Case:
     def prepare(inputs: Inputs) -> str:
         return shlex.join([sys.executable, "-c", f"import weaklink\n{template.format(inputs)}"])
 
-    return Case(f"`weaklink.{name}`", size, prepare)
+    return Case(f"`weaklink.{name}`", size, prepare, group="The Python API")
 
 
 def _prepare_check(history: HistoryCase, inputs: Inputs) -> str:
@@ -85,6 +85,7 @@ COMMAND_CASES = (
     _command("`list`", f"{PLANS} plans", "list --plans {0.plans}"),
     _command("`validate`", f"{PLANS} plans", "validate {0.plans}"),
     _command("`schema`", FIXED, "schema"),
+    _command("`docs`", FIXED, "docs"),
     _command("`doctor`", FIXED, "doctor"),
     _command("`run`, passing", _RUN, f"run {_SIMULATED_RUN}"),
     _command("`run`, failing", _RUN, "run {0.failing_plan}", _FAILED),
@@ -152,7 +153,7 @@ def list_workload_cases() -> Iterator[Case]:
                 overrides = f"--set system={system} --set workload={workload}"
                 name = f"`{workload}` on `{system}`"
                 case = _command(name, _RUN, f"run {_SIMULATED_RUN} {overrides}", _ANY_VERDICT)
-                yield case._replace(system=system)
+                yield case._replace(group=f"Workloads on `{system}`")
 
 
 def _is_supported(system: str, workload: str) -> bool:

@@ -10,12 +10,23 @@ from msgspec import Struct, json
 
 from bench.performance import page
 from bench.performance.process_tree import ProcessTreeUsage
-from bench.performance.scaling.cases import SYSTEMS, Case
+from bench.performance.scaling.cases import Case
 from weaklink.harness.results.atomic_files import exclusive_lock
 
 LOG = Path(__file__).with_name("results.jsonl")
 TITLES = ("Command", "Small input", "Cost", "Ten times the input")
-_WORKLOAD_TITLES = ("System", "Workloads", "Median, small", "Median, large", "Largest growth")
+_SUMMARY_TITLES = ("Group", "Cases", "Median, small", "Median, large", "Largest growth")
+_SHOWN_CASES = (
+    "`list`",
+    "`run`, passing",
+    "`run`, failing",
+    "`run --driver live`",
+    "`check`, unique values",
+    "`check`, EDN",
+    "`check`, CSV of events",
+    "`check`, list-append",
+    "`merge`",
+)
 
 
 class Result(Struct, frozen=True):
@@ -52,22 +63,22 @@ def list_cells(case: Case, result: Result) -> list[str]:
 
 
 def format_tables(cases: Sequence[Case], results: Mapping[str, Result]) -> tuple[str, str]:
-    """Return a table of the commands, and one that summarizes each system's workloads."""
+    """Return a table of the most common commands, and one that summarizes all that can grow."""
     measured = [case for case in cases if case.name in results]
-    commands = [list_cells(case, results[case.name]) for case in measured if not case.system]
-    systems = [
-        [f"`{system}`", *_summarize_workloads(workloads)]
-        for system in SYSTEMS
-        if (workloads := [results[case.name] for case in measured if case.system == system])
-    ]
-    return page.format_table(TITLES, commands), page.format_table(_WORKLOAD_TITLES, systems)
+    shown = [list_cells(case, results[case.name]) for case in measured if case.name in _SHOWN_CASES]
+    groups: dict[str, list[Result]] = {}
+    for case in measured:
+        if results[case.name].large:
+            groups.setdefault(case.group, []).append(results[case.name])
+    summary = [[group, *_summarize(members)] for group, members in groups.items()]
+    return page.format_table(TITLES, shown), page.format_table(_SUMMARY_TITLES, summary)
 
 
-def _summarize_workloads(results: Sequence[Result]) -> list[str]:
+def _summarize(results: Sequence[Result]) -> list[str]:
     worst = max(results, key=lambda result: result.growth)
     return [
         str(len(results)),
         page.format_seconds(median(result.small.cpu_s for result in results)),
         page.format_seconds(median(result.large.cpu_s for result in results if result.large)),
-        f"{worst.growth:.1f} times, {worst.name.split()[0]}",
+        f"{worst.growth:.1f} times ({worst.name})",
     ]
