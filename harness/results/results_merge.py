@@ -120,9 +120,14 @@ def _copy_run(run_dir: Path, results_dir: Path, target_run: Path) -> None:
 
 
 def _create_copy(source: Path, target: str) -> None:
-    """Copy a file to a new name. If this is interrupted, the next merge completes the copy."""
+    """Copy a file to a new name. If the process is killed, the next merge completes the copy."""
     with open(source, "rb", buffering=0) as original, open(target, "xb") as copy:
-        shutil.copyfileobj(original, copy)  # Exclusive creation never follows a link.
+        try:
+            shutil.copyfileobj(original, copy)  # Exclusive creation never follows a link.
+            copy.flush()
+        except BaseException:
+            os.unlink(target)
+            raise
 
 
 def _copy_file(source: Path, target: Path) -> None:
