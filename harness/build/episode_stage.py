@@ -146,6 +146,8 @@ class EpisodeStage:
             else:
                 outcome = yield from self._run_visit(visit)
             yield _record(EPISODE_END_F, outcome)
+            if self._built.workload.rounds and self._built.workload.rounds.is_blocked:
+                return
             is_settled = outcome.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
             if outcome.recovery_time is None or not is_settled:
                 return  # Later faults could repair the damage.

@@ -37,6 +37,7 @@ from weaklink.workloads.same_state.trials import SentCase, StateTrialRunner, Tri
 MAX_SHRINK_STEPS = 12  # In one round. Each may repeat the episode.
 MAX_SUSPECTS = 8  # How many cases are shrunk at the same time.
 MAX_ATTEMPTS = 2  # How often shrinking starts, if a case does not fail every time.
+MAX_BLOCKED_ROUNDS = 2  # In a row. A server that has crashed would block all the others too.
 
 
 class _Found(NamedTuple):
@@ -94,10 +95,16 @@ class StateRounds:
         self._numbers = count(FIRST_CASE_NUMBER)
         self._traffic: deque[Op] = deque()
         self._has_started = False
+        self._blocked_rounds = 0
         self._reported: set[tuple[str, str | None]] = set()  # Each part with its cause.
         self._triggers: set[tuple[str, str]] = (
             set()
         )  # Each part with a request that makes it differ.
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the last rounds could compare nothing, so that more are pointless."""
+        return self._blocked_rounds >= MAX_BLOCKED_ROUNDS
 
     def bind(self, system: System) -> None:
         """Use the dialect of the system that the clients connect to, if it has one."""
@@ -135,7 +142,7 @@ class StateRounds:
             self._has_started = True
             yield from trials.perform(self._dialect.clear())
         if obstacle := (yield from trials.perform(source.prepare())):
-            yield _record(ROUND_F, RoundSummary(obstacle=obstacle))
+            yield self._record_round(RoundSummary(obstacle=obstacle))
             if visit:
                 yield from visit()
             return
@@ -143,8 +150,12 @@ class StateRounds:
         episode = _RepeatedVisit(visit) if visit else None
         batch = source.draw_batch()
         trial = yield from trials.run(batch, episode)
-        yield _record(ROUND_F, trial.summary)
+        yield self._record_round(trial.summary)
         yield from self._find_causes(trials, trial.cases, batch.shared, episode)
+
+    def _record_round(self, summary: RoundSummary) -> gen.Generator:
+        self._blocked_rounds = self._blocked_rounds + 1 if summary.obstacle else 0
+        return _record(ROUND_F, summary)
 
     def _find_causes(
         self,

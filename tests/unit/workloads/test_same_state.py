@@ -104,6 +104,11 @@ def test_replicas_are_compared_without_any_fault() -> None:
     assert list_causes(outcome) == {("b{case}", "push"): [("push", 3)]}
 
 
+def test_run_ends_once_its_rounds_compare_nothing() -> None:
+    outcome = check({"defects": ["opaque"]}, time_limit="1m")
+    assert (outcome.verdict, outcome.data["rounds"]) == ("unknown", 2)
+
+
 def test_case_with_a_request_that_may_still_take_effect_is_not_compared() -> None:
     workload = {"name": "same-state", "requests": [push(1), push(2), push(9), push(4)]}
     outcome = check({"defects": ["late"]}, workload=workload)
