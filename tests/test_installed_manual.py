@@ -87,7 +87,7 @@ def test_messages_name_only_installed_files() -> None:
 
 
 def test_docs_copies_pages_examples_and_plans(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert main(["docs"]) == 0
@@ -95,6 +95,9 @@ def test_docs_copies_pages_examples_and_plans(
     assert all(page.relative_to(ROOT).is_file() for page in USER_PAGES)
     assert all((tree.relative_to(ROOT) / "plans").is_dir() for tree in TREES)
     assert main(["validate", "docs/examples/kvd.yaml", "plans/demo/demo-craq.yaml"]) == 0
+    capsys.readouterr()
+    assert main(["list"]) == 0
+    assert capsys.readouterr().out.count("craq-kill-tail") == 1
 
 
 @pytest.mark.parametrize("destination", ["mine", "mine/README.md", f"{ROOT}/docs/copy"])

@@ -40,15 +40,20 @@ def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
     """
     is_overview = not words and not is_verbose()
     lines = []
+    listed: set[Path] = set()  # A plan in ./plans hides a bundled one with the same relative path.
     for root in plan_search_roots() if directory is None else [directory]:
         plan_dirs = list_plan_directories(root)
         if not words and not any(map(list_plans_in, plan_dirs)):
             lines += [f"plans in {root}/:", "  none"]
         for plan_dir in plan_dirs:
+            paths = [
+                path for path in list_plans_in(plan_dir) if path.relative_to(root) not in listed
+            ]
+            listed.update(path.relative_to(root) for path in paths)
             if is_overview:
-                rows = _wrap_names([path.stem for path in list_plans_in(plan_dir)])
+                rows = _wrap_names([path.stem for path in paths])
             else:
-                rows = _describe_plans(plan_dir, root, words)
+                rows = _describe_plans(paths, root, words)
             if rows:
                 lines += [f"plans in {plan_dir}/:", *(f"  {row}" for row in rows)]
     for kind, names in list_component_names():
@@ -91,12 +96,12 @@ def _matches(text: str, words: Sequence[str]) -> bool:
     return all(word.casefold() in text.casefold() for word in words)
 
 
-def _describe_plans(directory: Path, root: Path, words: Sequence[str]) -> list[str]:
-    """Return a line for each matching plan in a directory, and one for each need that is unmet."""
+def _describe_plans(paths: Sequence[Path], root: Path, words: Sequence[str]) -> list[str]:
+    """Return a line for each matching plan, and one for each need that is unmet."""
     from weaklink.harness.build.describe.plan_needs import list_unmet_needs  # Slow to import.
 
     rows = {}
-    for path in list_plans_in(directory):
+    for path in paths:
         name = str(path.relative_to(root).with_suffix(""))
         try:
             plan = read_plan(path)
