@@ -42,6 +42,7 @@ CASES = {
     "accept": Case("good --reason harmless", "", EXIT_USAGE),  # It has not been searched.
     "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
     "check": Case("latest", "stale read", EXIT_FAILED),
+    "docs": Case("", "README.md"),
     "doctor": Case("", "compiled kernels"),
     "export": Case("upload", "files to upload"),
     "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
