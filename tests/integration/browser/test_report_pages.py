@@ -15,6 +15,7 @@ from tests.support.browser import (
     find_layout_problems,
     find_low_contrast_text,
 )
+from tests.support.fakes.failing_store import FailingStore
 from tests.support.suites_plugin import list_variant_params
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.check.accepted_failures import list_new_signatures
@@ -118,6 +119,47 @@ def test_phone_shows_a_whole_plot_and_its_proof_in_words(
         assert 0 < image["x"] < image["x"] + image["width"] < 360
         assert sentences and set(sentences) <= set(page.locator("figcaption p").all_inner_texts())
         assert find_layout_problems(page) == []
+
+
+def make_failing_store_plan(defect: str, node: str, **keys: Any) -> dict[str, Any]:
+    return {
+        "system": {"name": f"{FailingStore.__module__}:FailingStore", "defect": defect},
+        "workload": {"name": "register", "keys": 2},
+        "nemesis": [{"fault": "kill", "targets": node, "at": "300ms", "duration": "100ms"}],
+        "time_limit": "1s",
+        "rate": 40,
+        "seed": 1,
+        **keys,
+    }
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_pictures_of_every_kind_fit_both_widths(browser: Browser, tmp_path: Path) -> None:
+    episode = {"episode": "crash", "fault": "kill", "targets": "n3", "duration": "100ms"}
+    plans = {
+        "crash": make_failing_store_plan("crash", "n2"),
+        "outage": make_failing_store_plan("deaf", "n1", recovery_time="5s"),
+        "replica-states": make_failing_store_plan("deaf", "n3", nemesis=[episode]),
+        "rule": {**SHORT_RUN_SETTINGS, **PLANS["lost-writes"], "driver_options": {}},
+    }
+    for name, plan in plans.items():
+        run_plan(load_plan({"name": name, **plan}), RunOptions(results_dir=tmp_path))
+    for width in VIEWPORT_WIDTHS[:2]:
+        with browser.open(write_results_index(tmp_path), width) as page:
+            assert find_layout_problems(page) == []
+            figures = page.locator("article figure").all()
+            names = {Path(figure.locator("img").get_attribute("src")).stem for figure in figures}
+            assert names == {*plans, "rule-harm"}
+            for figure in figures:
+                assert figure.locator("img").bounding_box()["width"] < width
+                assert (figure.locator("figcaption p:visible").count() > 1) == (width < 1000)
+        for name in plans:
+            with browser.open(tmp_path / name / "latest/report.html", width) as page:
+                for tab in ("timeline", "charts"):
+                    page.click(f"[data-tab={tab}]")
+                    assert find_layout_problems(page) == [], (name, width, tab)
+            assert browser.errors == []
 
 
 @pytest.mark.slow

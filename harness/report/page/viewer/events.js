@@ -104,7 +104,7 @@ function listRoleChanges(periods) {
 /** @param {Period} period */
 function describeRole(period) {
   const role = period.epoch ? `${period.role} as of epoch ${period.epoch}` : period.role;
-  return period.is_from_before_restart ? `${role} (before the restart)` : role;
+  return period.is_from_before_restart ? `was ${role}` : role;
 }
 
 /** @param {Message} message */
