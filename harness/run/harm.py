@@ -22,7 +22,7 @@ from weaklink.harness.run.driving import build_test, run_and_record
 from weaklink.harness.run.timeout import run_timeout
 
 _TIME_FRACTION = 0.1  # Of the worker's time limit.
-_HOW_TO_CONTINUE = "To continue it yourself, add --set driver_options.invariants=false."
+_HOW_TO_CONTINUE = "To see that, run its plan.yaml with --set driver_options.invariants=false."
 
 
 def find_harm(
@@ -55,6 +55,9 @@ def _continue(run_dir: Path, run: FinishedRun, imports_plugins: bool) -> str:
     built = build_plan(plan, imports_plugins=imports_plugins)
     test = build_test(built, run.test.driver_config.hook)
     continued = run_and_record(plan, test, None, enforce_deadline)
+    ending = continued.driver_result.violation
+    if ending and ending == run.driver_result.violation:  # Such as an invalid effect.
+        return "Unknown, because the simulator cannot continue past this violation."
     suite, other_results = start_checks(continued)
     results: dict[str, CheckResult] = suite.explain() | other_results
     outcomes = compare_all_with_expected(results, plan)

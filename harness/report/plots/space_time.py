@@ -137,7 +137,7 @@ class _SpaceTimePlot:
 
     def _add_fault(self, fault: FaultInterval, top: float) -> float:
         self._begin_row(fault.onset, top + _FAULT_FONT.line_height / 2)
-        text = f"Fault: {fault.label}"
+        text = ", ".join(filter(None, (f"Fault: {fault.label}", fault.trigger)))
         if fault.ended and fault.start < fault.end <= self._diagram.steps[-1].time:
             text += f", for {format_duration(fault.end - fault.start)}"
         bottom = self._add_text(text, _FAULT_FONT, top)
