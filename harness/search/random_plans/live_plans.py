@@ -140,7 +140,9 @@ def generate_live_plan(
         current = add_spellings(current, turn)
 
     if not (first_kind or is_base_turn):
-        if plan.ops is None and is_damage_turn(current.system, experience.file_kinds, plan.seed):
+        # Damage takes up to half of the turns, so a short search could lose all its crash points.
+        may_damage = plan.ops is None and kind is not LiveRunKind.CRASH_POINTS
+        if may_damage and is_damage_turn(current.system, experience.file_kinds, plan.seed):
             current = current.with_changes(time_limit=run_length.longest)
             return _generate_damage_plan(current, base, plans, turn, experience, rng)
         is_watchful = kind is LiveRunKind.MIXED and rng.random() < WATCHFUL_PROBABILITY

@@ -163,9 +163,13 @@ def test_a_third_of_the_runs_only_crash_the_smallest_cluster() -> None:
 
 
 @pytest.mark.slow
-def test_crash_points_are_armed_in_every_episode_of_their_run() -> None:
+@pytest.mark.parametrize(
+    ("system", "nodes"),
+    [({"name": "redis", "fsync": "always"}, 1), pytest.param("etcd", 3, id="beside damage")],
+)
+def test_crash_points_are_armed_in_every_episode_of_their_run(system: Any, nodes: int) -> None:
     armed_runs = 0
-    for plan in generate({"name": "redis", "fsync": "always"}, 9, FAST, nodes=1):
+    for plan in generate(system, 9, FAST, nodes=nodes):
         armed = [
             fault.options["episode"]
             for fault in plan.nemesis
@@ -245,7 +249,7 @@ def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
     globs = numbered | set("efghijklmnop")
     kinds = FileKinds(frozenset(StoredFiles("", glob) for glob in globs))
     damage_seeds = []
-    for seed in range(18):
+    for seed in range(30):
         plan = generate_plan([base], seed, experience=Experience(file_kinds=kinds))
         damages = [fault.options for fault in plan.nemesis if fault.name == "corrupt-file"]
         if not damages:
@@ -265,7 +269,7 @@ def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
         assert list_scenarios(plan) == ["damage-files"]
         assert plan.nemesis[-2].name == "corrupt-file"
         assert parse_duration(plan.nemesis[-1].options["trigger_delay"]) >= 35 * SECOND
-    assert [seed < 12 for seed in damage_seeds] == [True] * 6 + [False]
+    assert [seed < 14 for seed in damage_seeds] == [True] * 6 + [False] * 2
 
 
 @pytest.mark.slow
