@@ -167,16 +167,17 @@ class ServiceCheck:
         return gen.clients(self._sequence.wind_down)
 
     def await_recovery(
-        self, starting_nodes: Collection[NodeId], *, is_brief: bool = False
+        self, starting_nodes: set[NodeId], *, is_brief: bool = False
     ) -> Script[None]:
         """Repeat the sequence until the system serves, without overwriting the workload's data.
 
         Args:
-            starting_nodes: The nodes that have not served since they were restarted.
+            starting_nodes: The nodes that have not served since they were restarted. The check
+                removes those that serve, and the caller may remove those that crash.
             is_brief: Whether a few rounds suffice, because the run continues.
         """
         sequence = self._sequence
-        self._starting_nodes = set(starting_nodes)
+        self._starting_nodes = starting_nodes
         rounds = self._settings.rounds
         used_keys = sequence.list_keys()
         if is_brief:

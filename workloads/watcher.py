@@ -18,6 +18,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
+from weaklink.harness.interfaces.driver import NODE_LOST
 from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,
@@ -42,7 +43,8 @@ class WorkloadWatcher:
         operations: The names of the operations that the workload keeps sending.
 
     Attributes:
-        starting_nodes: The nodes that have not served since a fault restarted them.
+        starting_nodes: The nodes that a fault has restarted, and that have neither served nor
+            crashed since.
         last_failure: For a workload without a sequence, when it sent the last request that failed.
     """
 
@@ -81,6 +83,8 @@ class WorkloadWatcher:
             fault = find_recorded_type(event.f, find_package_name(event))
             if event.value["state"] == "healed" and fault.node_effect is NodeEffect.DOWN:
                 self.starting_nodes.update(event.value.get("targets", ()))
+        elif event.f == "state" and event.value == NODE_LOST:
+            self.starting_nodes.discard(event.node or "")
         elif self.starting_nodes and event.is_client and event.type == OK and not is_local(event):
             self.starting_nodes.discard(self._report.find_node(event))
 

@@ -120,8 +120,8 @@ HEALTH_CHECKED = "health-checked"
 REPLICAS_SETTLED = "replicas-settled"
 REPLICAS_BEHIND = "replicas-behind"
 REPLICAS_DIFFER = "replicas-differ"
-# A "state" observation, repeated while it holds: the node is in a damaged minority, has exited,
-# and is not restarted automatically.
+# A "state" observation, repeated while it holds: the node has crashed, or has exited in a damaged
+# minority, and is not restarted automatically.
 NODE_LOST = "node-lost"
 
 DriverCommand = (

@@ -450,7 +450,7 @@ class LiveCluster(ABC):
             await asyncio.wait(self._supervisor.exit_reports)
 
     def list_lost_nodes(self) -> list[NodeId]:
-        """Return the nodes that are allowed to stay down, and that only a fault would restart."""
+        """Return the nodes that have exited, and that only a fault would restart."""
         return []
 
     async def inspect_exit(self, member: ClusterMember, exit_code: int) -> ExitEvidence:

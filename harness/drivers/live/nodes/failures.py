@@ -52,6 +52,11 @@ class FailureLog:
         self.events.append(DriverFailure(error, blames_node=False))
         self.infrastructure_errors.append(error)
 
+    def list_blamed_starts(self) -> set[tuple[NodeId, int]]:
+        """Return the node and the number of each start whose exit has failed the run."""
+        blamed = (verdict for verdict in self.verdicts if verdict.result is ExitResult.INVALID)
+        return {(verdict.exit.node, verdict.exit.start) for verdict in blamed}
+
     def list_notes(self) -> list[RunNote]:
         """Return the first note of each kind about each node's exits."""
         notes: dict[tuple[NodeId, NoteCode | str], RunNote] = {}
