@@ -70,7 +70,7 @@ def test_lost_vote_is_traced_from_the_request_to_the_restart(
     result = run_test_plan(tmp_path, **LOST_VOTE_PLAN)
     steps = load_trace_steps(result)
     last = min(steps, key=lambda step: step.rank)
-    assert f"{last.node} has term 1, the vote None" in result.summary
+    assert f"{last.node} has term 1 and a vote for nobody" in result.summary
     assert "starts from its disk" in last.input
     assert any(change.startswith("raft.voted_for n") for change in last.state_changes)
     (vote,) = [s for s in steps if s.node == last.node and "RaftNode.grant_vote" in s.functions]
