@@ -44,6 +44,13 @@ EXPERIMENTS = (
     Experiment("HSETEX", f"{EXPIRING_FIELD}; HSETEX k FXX FIELDS 1 f new", "HGET k f", LATE),
     Experiment("pending", f"{ONE_PENDING}; XDEL k 1-1", "XPENDING k g", ("rewrite",)),
     Experiment("trim", "XADD k 1-1 f v; XADD k DELREF MINID ~ 2 * f v", "XLEN k", BOTH),
+    Experiment("ACKED", "XADD k 1-1 f v; XADD k ACKED MINID ~ 2 * f v", "XLEN k", BOTH),
+    Experiment(
+        "entries added",
+        f"XADD k 1-1 f v; XSETID k 1-1 ENTRIESADDED {2**63 - 1}; XADD k 2-1 f v",
+        "XINFO STREAM k",
+        ("rewrite",),
+    ),
     Experiment(
         "producer",
         "XADD k IDMP p i * f v; XTRIM k MAXLEN 0",
