@@ -70,8 +70,8 @@ _MEANINGS = {
     _LEADING_STYLE: "leader, head or tail",
     _DISTURBED_STYLE: "isolated or paused",
     _DEAD_STYLE: "not running",
-    ShapeStyle(_REQUEST_COLORS[True]): "a request through the node that was served",
-    ShapeStyle(_REQUEST_COLORS[False]): "one that was not",
+    ShapeStyle(_REQUEST_COLORS[True]): "a served request through the node",
+    ShapeStyle(_REQUEST_COLORS[False]): "an unserved request",
 }
 
 
@@ -94,8 +94,9 @@ class NodeTimeline:
         first = _choose_first_time(self._faults, min(moments))
         last = self._end = max(moments)
         self._start = min(first, 0)
-        if self._faults:
-            self._start = max(first - (min(moments) - first) // 10, self._start)
+        if self._faults:  # Show a little of the time before them.
+            lead = max(min(moments), min(self._faults[0].end, last)) - first
+            self._start = max(first - lead // 10, self._start)
         bounds = [time for fault in self._faults for time in (fault.start, fault.end)]
         self._times = [*moments, *(time for time in bounds if first <= time < last)]
         self._scale = build_time_scale(
