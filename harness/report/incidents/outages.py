@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
+from typing import NamedTuple
 
 from msgspec import UNSET
 
@@ -10,7 +11,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos, format_duration, format_time
-from weaklink.harness.base.text import join_with_conjunction, pluralize
+from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history.formatting import format_op_error
 from weaklink.harness.recording.focus import find_stuck_time
 from weaklink.harness.recording.recording import MessageOutcome, MessageRecord
@@ -29,7 +30,7 @@ from weaklink.harness.report.incidents.node_facts import (
 from weaklink.harness.report.incidents.records import RunRecords
 from weaklink.harness.report.text.stacks import select_stacks
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
-from weaklink.nemesis.recorded.node_periods import get_period_at
+from weaklink.nemesis.recorded.node_periods import get_period_at, get_service_name
 
 OUTAGE_PLOT = "outage"
 OUTAGE_CODES = frozenset(
@@ -59,7 +60,17 @@ MAX_MESSAGE_KINDS = 8
 MAX_STACK_LINES = 10
 MAX_ERROR_CHARS = 70
 MAX_LOG_LINES = 2
+MAX_LINKS = 6
 _CLIENTS = "clients"
+
+
+class _MessageKind(NamedTuple):
+    """What the messages of one row share. `outsiders` counts their ends in auxiliary services."""
+
+    outsiders: int
+    link: str
+    type: str
+    is_lost: bool
 
 
 def describe_outage(title: str, finding: Finding, records: RunRecords) -> Incident:
@@ -80,15 +91,21 @@ def describe_outage(title: str, finding: Finding, records: RunRecords) -> Incide
     else:
         nodes = []
         marks = [IncidentMark("", f"the failure lasts {format_duration(end - start)}", start, end)]
+    servers = _list_servers(records, nodes)
+    requests = {
+        node: sent
+        for node, sent in requests.items()
+        if sent or node in servers or not _is_bystander(records, node, stuck_at)
+    }
     sentences = [
-        _describe_service(requests),
-        *_describe_leadership(records, start, stuck_at),
+        *_describe_service(requests),
+        *_describe_leadership(records, servers, start, stuck_at),
     ]
     description = f"From {format_time(start)} to {format_time(end)}: {'; '.join(sentences)}."
     key = finding.details["key"] if finding.code == FindingCode.KEY_UNAVAILABLE else None
     tables = [
         _tabulate_nodes(records, requests, nodes, stuck_at, key),
-        _tabulate_messages(records, nodes, start, stuck_at),
+        _tabulate_messages(records, nodes, servers, start, stuck_at),
         *_quote_stacks(records, nodes),
     ]
     return Incident(OUTAGE_PLOT, title, description, nodes, marks, tables)
@@ -101,8 +118,26 @@ def _is_during(request: LedgerEntry, start: Nanos, end: Nanos) -> bool:
     return request.end >= start and request.start <= end
 
 
-def _describe_service(requests: Mapping[str, Sequence[LedgerEntry]]) -> str:
-    """Say through which nodes all, some or none of the requests were served."""
+def _list_servers(records: RunRecords, culprits: Sequence[str]) -> set[str]:
+    """Return the nodes of the services that clients use, or to which a culprit belongs."""
+    used = {*culprits, *map(get_request_node, get_ledger(records.history).requests)}
+    services = set(map(get_service_name, used))
+    return {node for node in records.periods if get_service_name(node) in services}
+
+
+def _is_bystander(records: RunRecords, node: str, time: Nanos) -> bool:
+    period = get_period_at(records.periods[node], time)
+    return period.role in ("follower", "standby") and not period.faults
+
+
+def _describe_service(requests: Mapping[str, Sequence[LedgerEntry]]) -> list[str]:
+    """Say which operations were never served, or else through which nodes requests were."""
+    everything = [request for sent in requests.values() for request in sent]
+    working = {request.operation for request in everything if request.is_served}
+    if working and (broken := {request.operation for request in everything} - working):
+        names = join_with_conjunction(sorted(broken), "or")
+        return [f"no {names} was served through any node, although other operations were"]
+
     nodes_by_share: dict[str, list[str]] = {"no": [], "only some": [], "all": []}
     for node, sent in requests.items():
         served = sum(request.is_served for request in sent)
@@ -114,16 +149,19 @@ def _describe_service(requests: Mapping[str, Sequence[LedgerEntry]]) -> str:
         for share, nodes in nodes_by_share.items()
         if nodes
     ]
-    return "; ".join(clauses) or "no request was sent"
+    return clauses or ["no request was sent"]
 
 
-def _describe_leadership(records: RunRecords, start: Nanos, stuck_at: Nanos) -> Iterator[str]:
+def _describe_leadership(
+    records: RunRecords, servers: Set[str], start: Nanos, stuck_at: Nanos
+) -> Iterator[str]:
     """Yield a clause about each leading role of the run: who had it in the end, and since when."""
+    by_node = {node: periods for node, periods in records.periods.items() if node in servers}
     for role in LEADING_ROLES:
-        if not any(p.role == role for periods in records.periods.values() for p in periods):
+        if not any(period.role == role for periods in by_node.values() for period in periods):
             continue
         holders = []
-        for node, periods in records.periods.items():
+        for node, periods in by_node.items():
             last = get_period_at(periods, stuck_at)
             if last.role == role:
                 other = (p.end for p in periods if p.role != role and p.end <= stuck_at)
@@ -144,7 +182,8 @@ def _tabulate_nodes(
     rows = []
     for node, sent in requests.items():
         condition = (describe_node_at(records, node, time), describe_state_at(records, node, time))
-        is_unserved = bool(sent) and not any(request.is_served for request in sent)
+        working = {request.operation for request in sent if request.is_served}
+        is_unserved = any(request.operation not in working for request in sent)
         rows.append(
             [
                 TableCell(node or "any", node in culprits),
@@ -191,34 +230,44 @@ def _quote_stacks(records: RunRecords, culprits: Sequence[str]) -> Iterator[Evid
 
 
 def _tabulate_messages(
-    records: RunRecords, culprits: Sequence[str], start: Nanos, stuck_at: Nanos
+    records: RunRecords, culprits: Sequence[str], servers: Set[str], start: Nanos, stuck_at: Nanos
 ) -> EvidenceTable:
-    """Tabulate the kinds of message that the nodes exchanged while they were stuck."""
+    """Tabulate the messages that were sent while the nodes were stuck, with a row for each type.
+
+    Those that were lost, and those on each link of a culprit, have their own rows.
+    """
     recording = records.recording
     windows = (first for first, last in recording.windows if first <= stuck_at <= last)
     since = max(next(windows, stuck_at), (start + stuck_at) // 2)
-    kinds: dict[tuple[str, str, str], list[MessageRecord]] = {}
+    others = set(recording.nodes) - servers
+
+    def name_link(message: MessageRecord) -> str:
+        ends = (message.source, message.target)
+        return " → ".join(name if name in recording.nodes else _CLIENTS for name in ends)
+
+    kinds: dict[_MessageKind, list[MessageRecord]] = {}
     for message in recording.messages:
         if since <= message.sent <= stuck_at:
-            source, target = (
-                name if name in recording.nodes else _CLIENTS
-                for name in (message.source, message.target)
+            ends = {message.source, message.target}
+            kind = _MessageKind(
+                len(ends & others),
+                "" if ends.isdisjoint(culprits) else name_link(message),
+                message.type,
+                message.outcome is MessageOutcome.DROPPED,
             )
-            kinds.setdefault((source, target, message.type), []).append(message)
+            kinds.setdefault(kind, []).append(message)
 
-    def rank(kind: tuple[str, str, str]) -> tuple[bool, bool, int]:
-        return set(kind[:2]).isdisjoint(culprits), kind[0] == _CLIENTS, -len(kinds[kind])
-
+    ranked = sorted(kinds, key=lambda kind: (kind.outsiders, not kind.link, -len(kinds[kind])))
     rows = []
-    for source, target, name in sorted(sorted(kinds, key=rank)[:MAX_MESSAGE_KINDS]):
-        messages = kinds[source, target, name]
-        lost = [message for message in messages if message.outcome is MessageOutcome.DROPPED]
-        count = f"{len(messages):,}"
-        if lost:
-            count += f", {'all' if lost == messages else len(lost)} lost ({lost[-1].reason})"
-        texts = (f"{source} → {target}", count, f"{name}({messages[-1].text})")
-        rows.append([TableCell(text) for text in texts])
+    for kind in ranked[:MAX_MESSAGE_KINDS]:
+        messages = kinds[kind]
+        latest = messages[-1]
+        links = join_truncated(sorted(set(map(name_link, messages))), MAX_LINKS)
+        count = (
+            f"{len(messages):,} lost ({latest.reason})" if kind.is_lost else f"{len(messages):,}"
+        )
+        rows.append([TableCell(text) for text in (links, count, f"{latest.type}({latest.text})")])
     heading = f"The messages from {format_time(since)} to {format_time(stuck_at)}"
     if len(rows) < len(kinds):
         heading += f" ({len(rows)} of {len(kinds):,} kinds)"
-    return EvidenceTable(heading, ("link", "count", "the latest"), rows)
+    return EvidenceTable(heading, ("links", "count", "the latest"), rows)
