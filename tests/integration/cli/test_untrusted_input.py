@@ -215,7 +215,7 @@ def test_hostile_run_file_is_reported_and_skipped_by_later_runs(
     assert main(["run", "own"]) == 0
     assert "could not be written" not in caplog.text
     runs_page = html.unescape(Path("results/index.html").read_text())
-    assert (message in runs_page) == (name == "results.json")
+    assert (message.replace("`", "") in runs_page) == (name == "results.json")
 
 
 def test_run_on_full_disk_is_checked_from_in_memory_history(
