@@ -1,4 +1,5 @@
-# SEALED. Do not read below this header before the measurement of the workload `same-state`. Measure once.
+# The bugs of the blind test of the workload `same-state` in docs/measurements.md. They were sealed until then,
+# so another measurement with them is not blind.
 #
 # This list is model-made. It was chosen without knowledge of the workload's code, and without judging
 # whether the workload could find an entry.
