@@ -129,7 +129,7 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     }
     page = Path("results/index.html").read_text()
     assert "<h1>Failures: 1 new, 3 ongoing, 1 resolved</h1>" in page
-    assert group_by_bug[LATE_BUG].plot is None  # Only its page draws the violation of an invariant.
+    assert group_by_bug[LATE_BUG].plot.name == "rule.png"
     for path in (
         group_by_bug[LATE_BUG].report,
         group_by_bug[LATE_BUG].failure_report,
