@@ -88,7 +88,7 @@ EPISODE_SHARES: dict[LiveRunKind, dict[episodes.EpisodeDraw, float]] = {
 }
 CRASH_LOAD_FACTOR = 3  # Requests are in flight at each crash, and the controller keeps up.
 ONLY_KILLS_PROBABILITY = 0.5  # Without power failures, nodes recover from the plain, faster disk.
-CATCH_UP_SHARE = 0.5  # In a run with crash points. The rest is for brief episodes.
+CATCH_UP_SHARE = 0.8  # In a run with crash points. The rest is for brief episodes.
 
 
 def generate_standard_test(plan: Plan, base: Plan, turn: int) -> Plan | None:
@@ -202,6 +202,10 @@ def _adapt_config(current: ResolvedPlan, kind: LiveRunKind, rng: Random) -> Reso
         case LiveRunKind.TWO_GROUPS:
             return raise_concurrency(current)
         case LiveRunKind.CRASH_POINTS:
+            # Only a node with peers receives snapshots.
+            sizes = [size for size in list_cluster_sizes(current) if size > 1]
+            if sizes and current.plan.nodes == 1:
+                current = try_changes(current, nodes=sizes[0])
             return set_safe_thresholds(current, rng)
     return current
 

@@ -163,6 +163,14 @@ def test_a_third_of_the_runs_only_crash_the_smallest_cluster() -> None:
 
 
 @pytest.mark.slow
+def test_crash_points_have_a_node_that_catches_up_from_its_peers() -> None:
+    plans = generate("etcd", 27, FAST, fuzz={"excluded_faults": {"corrupt-file": "Slow."}})
+    sizes = [plan.nodes for plan in plans if "lead-after-bulk-load" in list_scenarios(plan)]
+    assert len(sizes) == 6
+    assert min(sizes) > 1
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "nodes"),
     [({"name": "redis", "fsync": "always"}, 1), pytest.param("etcd", 3, id="beside damage")],
