@@ -75,7 +75,7 @@ for value in range({0.operations}):
 weaklink.dump_jsonl(history.ops, 'recorded.jsonl')
 """
 _CLUSTER = """
-with weaklink.start(dict(system='raft')) as cluster:
+with weaklink.start(dict(system='zookeeper')) as cluster:
     for _ in range({0.scale}):
         with cluster.pause('n1'):
             pass
