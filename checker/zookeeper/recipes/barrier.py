@@ -461,7 +461,7 @@ class BarrierProgressChecker:
         waits = round_.enter_calls if phase == "begin" else round_.leave_calls
         others = [first for first, *_ in group_by(waits, _participant_id).values()]
         headline = (
-            f"the barrier was stuck for {format_duration(longest)}, though there was no fault "
+            f"the barrier was stuck for {format_duration(longest)}, though no fault was active "
             "(liveness)"
         )
         rule = FindingCode.NO_PROGRESS.rule.reword(headline=headline)

@@ -29,10 +29,13 @@ from weaklink.checker.zookeeper.recipes.tenures import (
     parse_tenures,
 )
 from weaklink.harness.base.durations import Nanos, format_duration, format_time, parse_duration
+from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.history.values import value_key, values_equal
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
+
+_MAX_LEFTOVERS = 2
 
 
 class LockProgressChecker:
@@ -84,13 +87,12 @@ class LockProgressChecker:
             return CheckResult(Verdict.VALID, None, data)
         message = (
             f"{self._vocab.no_progress}: {format_process(call)} {self._vocab.waited_phrase} "
-            f"for {format_duration(end - start)} from {format_duration(start)} on, while there "
-            "was no fault; the "
-            f"limit is {format_duration(self._limit)}"
+            f"for {format_duration(end - start)} from {format_duration(start)} on, while no "
+            f"fault was active; the limit is {format_duration(self._limit)}"
         )
         headline = (
-            f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no "
-            "fault (liveness)"
+            f"{self._vocab.no_progress} for {format_duration(end - start)}, though no fault was "
+            "active (liveness)"
         )
         rule = FindingCode.NO_PROGRESS.rule.reword(headline=headline)
         proof = self._prove_idle_lock(history, call, start, end)
@@ -106,13 +108,31 @@ class LockProgressChecker:
     def _prove_idle_lock(
         self, history: History, waiter: Call, start: Nanos, end: Nanos
     ) -> ProofBuilder:
-        """Show a client that waited from `start` to `end`, and the release that freed its lock."""
+        """Show a client that waited from `start` to `end`, and how the last tenure ended."""
         releases = [
             call
             for call in ok_calls(history.calls, self._vocab.release_op)
             if values_equal(call.invoke.key, waiter.invoke.key) and call.end_time <= start
         ]
-        proof = ProofBuilder(waiter, max(releases, key=completion_order, default=None))
+        release = max(releases, key=completion_order, default=None)
+        tenures = [
+            tenure
+            for tenure in parse_tenures(history, self._vocab)
+            if values_equal(tenure.acquire.invoke.key, waiter.invoke.key)
+            and tenure.acquire.end_time <= start
+        ]
+        last = tenures[-1] if tenures else None
+        if last and last.holder_crashed:
+            proof = ProofBuilder(waiter, last.acquire)
+            proof.events += filter(None, [last.session_end])
+            proof.notes.append(
+                f"The last client that {self._vocab.acquired_phrase} was "
+                f"{format_process(last.acquire)}, in {proof.name(last.acquire)}. It gave up at "
+                f"{format_time(last.end_time or start)}, so its session had to end."
+            )
+        else:
+            proof = ProofBuilder(waiter, release)
+        proof.notes += _describe_leftovers(history, start)
         proof.notes.append(
             f"No client {self._vocab.held_phrase} from {format_time(start)} to {format_time(end)}."
         )
@@ -184,6 +204,32 @@ class LockProgressChecker:
                 may_own = owners.get(op.session or "", process) == process
                 if may_own and any(start <= op.time <= end for start, end in queued):
                     yield from subtract_intervals([(op.time, expiry + self._grace_period)], queued)
+
+
+def _describe_leftovers(history: History, time: Nanos) -> Iterator[str]:
+    """Yield a sentence for each ephemeral znode of a session that its client left before `time`.
+
+    The znodes come from the servers' final states, if those are in the bundled system's format.
+    """
+    left = {
+        op.session: op.time
+        for op in history.observations("session")
+        if op.value in ("closed", "expired") and op.time <= time
+    }
+    servers: dict[tuple[str, str], list[str]] = {}
+    for node, final in history.node_states.items():
+        match final.state:
+            case {"znodes": dict(znodes)}:
+                for path, znode in znodes.items():
+                    match znode:
+                        case [_, _, _, _, _, _, str(owner), *_] if owner in left:
+                            servers.setdefault((path, owner), []).append(node)
+    for (path, owner), nodes in list(servers.items())[:_MAX_LEFTOVERS]:
+        yield (
+            f"When the run ended, {join_with_conjunction(nodes, 'and')} still had the ephemeral "
+            f"znode {path} of session {owner}, which its client had left at "
+            f"{format_time(left[owner])}."
+        )
 
 
 def _abandons_session(op: Op) -> bool:

@@ -34,7 +34,7 @@ class RecipeVocabulary(Struct, frozen=True):
     never_requested: str = "no client tried to acquire a lock"
     never_acquired: str = "no lock was acquired"
     no_progress: str = "no client got the lock"
-    waited_phrase: str = "waited for a free lock"
+    waited_phrase: str = "waited for a lock that no client was using"
     position_noun: str = "zxid"
 
     def format_position(self, call: Call) -> str:

@@ -10,6 +10,7 @@ from weaklink.checker.interface import CheckResult
 from weaklink.checker.zookeeper.recipes.herd_effect import HerdEffectChecker
 from weaklink.checker.zookeeper.recipes.lock_atomicity import LockAtomicityChecker
 from weaklink.checker.zookeeper.recipes.lock_progress import LockProgressChecker
+from weaklink.harness.interfaces.state_machine import make_node_state
 
 SECOND_MS = 1000
 
@@ -116,6 +117,22 @@ def test_stall_is_allowed_until_crashed_holders_session_expires():
         ).verdict
         == "invalid"
     )
+
+
+def test_stall_shows_the_last_holder_and_the_znode_that_outlived_it():
+    history = build_history(
+        acquire(0, 1, 0),
+        make_op(2, 3, 0, "write", 1, outcome="info"),
+        [(3, "watch", "info", "session", "closed", {"session": "0x1"})],
+        make_op(4, 60 * SECOND_MS, 1, "acquire", outcome="fail"),
+    )
+    znodes = {"/lock-1": ["c0", 1, 1, 1, 0, 0, "0x1"], "/live": ["c1", 2, 2, 2, 0, 0, "0x2"]}
+    history.node_states = {"n1": make_node_state([], {"znodes": znodes})}
+    proof = LockProgressChecker().check(history, UnlimitedBudget()).anomalies[0].proof
+    notes = " ".join(proof.notes)
+    assert 0 in proof.ops and "The last client that got the lock was process 0" in notes
+    assert "n1 still had the ephemeral znode /lock-1 of session 0x1" in notes
+    assert "/live" not in notes
 
 
 def test_fault_before_session_expiry_extends_allowed_stall():
