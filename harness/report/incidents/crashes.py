@@ -22,7 +22,7 @@ from weaklink.nemesis.recorded.node_periods import STARTING, get_period_at
 
 CRASH_PLOT = "crash"
 MAX_EXITS = 3
-MAX_STEPS = 4
+MAX_STEPS = 5
 MAX_REQUESTS = 3
 MAX_LINES = 12
 NOTICE_DELAY = 100 * MS  # A client may see its connection close before the driver sees the exit.
@@ -78,11 +78,14 @@ def _describe_activity(records: RunRecords, node: str, time: Nanos) -> str:
 
 
 def _tabulate_last_inputs(records: RunRecords, node: str, time: Nanos) -> EvidenceTable:
-    """Tabulate a node's last recorded steps, or else the requests that it never answered."""
+    """Tabulate the steps that led to a crash, or else the requests that were never answered."""
     steps = records.recording.steps
     indices = [index for index, step in enumerate(steps) if step.node == node and step.time <= time]
     if indices:
         wrong = indices[-1] if steps[indices[-1]].time == time else -1
+        if wrong >= 0 and steps[wrong].rank == 1:  # The recording has traced this crash's causes.
+            causes = [index for index, step in enumerate(steps) if 0 < step.rank <= MAX_STEPS]
+            return tabulate_steps("The steps that led to it", records, causes, wrong)
         return tabulate_steps(f"The last steps of {node}", records, indices[-MAX_STEPS:], wrong)
 
     pending = [

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from weaklink.harness.analysis.ledger import LedgerEntry
 from weaklink.harness.base.durations import Nanos, format_time
@@ -35,15 +35,20 @@ def describe_node_at(records: RunRecords, node: str, time: Nanos) -> str:
     return describe_periods([get_period_at(periods, time)]) if periods else ""
 
 
-def describe_state_at(records: RunRecords, node: str, time: Nanos) -> str:
-    """Return the fields of a running node's recorded state at a time, without its role."""
+def find_state_at(records: RunRecords, node: str, time: Nanos) -> Mapping[str, str]:
+    """Return the fields of a running node's recorded state at a time."""
     recording = records.recording
     periods = records.periods.get(node)
     is_dead = periods and get_period_at(periods, time).is_dead
     if is_dead or not is_in_windows(time, recording.windows):
-        return ""
+        return {}
     states = (state for state in reversed(recording.states) if state.time <= time)
-    fields = next((state.fields for state in states if state.node == node), {})
+    return next((state.fields for state in states if state.node == node), {})
+
+
+def describe_state_at(records: RunRecords, node: str, time: Nanos) -> str:
+    """Return a running node's recorded state at a time, without its role."""
+    fields = find_state_at(records, node, time)
     return ", ".join(f"{name} {value}" for name, value in fields.items() if name != "role")
 
 

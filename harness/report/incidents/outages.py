@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
@@ -24,6 +25,7 @@ from weaklink.harness.report.incidents.incident import (
 from weaklink.harness.report.incidents.node_facts import (
     describe_node_at,
     describe_state_at,
+    find_state_at,
     get_request_node,
     quote_lines,
 )
@@ -62,6 +64,7 @@ MAX_ERROR_CHARS = 70
 MAX_LOG_LINES = 2
 MAX_LINKS = 6
 _CLIENTS = "clients"
+_LOG_END = "last entry"  # A field of `describe_state`.
 
 
 class _MessageKind(NamedTuple):
@@ -179,6 +182,7 @@ def _tabulate_nodes(
     time: Nanos,
     key: str | None,
 ) -> EvidenceTable:
+    lags = _describe_lags(records, time)
     rows = []
     for node, sent in requests.items():
         condition = (describe_node_at(records, node, time), describe_state_at(records, node, time))
@@ -188,12 +192,28 @@ def _tabulate_nodes(
             [
                 TableCell(node or "any", node in culprits),
                 TableCell("\n".join(filter(None, condition))),
+                TableCell(lags.get(node, ""), True),
                 TableCell(_summarize_requests(sent, key), is_unserved),
                 TableCell(_quote_last_lines(records, node, time)),
             ]
         )
-    columns = ("node", "role and state", "requests through it since the failure began", "its log")
+    columns = ("node", "role and state", "lag", "requests since the failure began", "its log")
     return EvidenceTable(f"The nodes at {format_time(time)}", columns, rows)
+
+
+def _describe_lags(records: RunRecords, time: Nanos) -> dict[str, str]:
+    """Compare each node whose log is shorter with the longest log among its replicas."""
+    groups: dict[object, dict[str, int]] = {}
+    for node, final in records.history.node_states.items():
+        if number := re.match(r"\d+", find_state_at(records, node, time).get(_LOG_END, "")):
+            groups.setdefault((get_service_name(node), final.group), {})[node] = int(number[0])
+    lags = {}
+    for ends in groups.values():
+        ahead = max(ends, key=ends.__getitem__)
+        for node, end in ends.items():
+            if end < ends[ahead]:
+                lags[node] = f"ends at entry {end},\n{ahead} at {ends[ahead]}"
+    return lags
 
 
 def _summarize_requests(requests: Sequence[LedgerEntry], key: str | None) -> str:
@@ -234,7 +254,8 @@ def _tabulate_messages(
 ) -> EvidenceTable:
     """Tabulate the messages that were sent while the nodes were stuck, with a row for each type.
 
-    Those that were lost, and those on each link of a culprit, have their own rows.
+    Those that were lost, and those on each link of a culprit, have their own rows. Types that
+    few links carry come first, because heartbeats use every link and a stuck retry only one.
     """
     recording = records.recording
     windows = (first for first, last in recording.windows if first <= stuck_at <= last)
@@ -257,9 +278,12 @@ def _tabulate_messages(
             )
             kinds.setdefault(kind, []).append(message)
 
-    ranked = sorted(kinds, key=lambda kind: (kind.outsiders, not kind.link, -len(kinds[kind])))
+    def rank(kind: _MessageKind) -> tuple[int, ...]:
+        links = {(message.source, message.target) for message in kinds[kind]}
+        return kind.outsiders, not kind.link, len(links), -len(kinds[kind])
+
     rows = []
-    for kind in ranked[:MAX_MESSAGE_KINDS]:
+    for kind in sorted(kinds, key=rank)[:MAX_MESSAGE_KINDS]:
         messages = kinds[kind]
         latest = messages[-1]
         links = join_truncated(sorted(set(map(name_link, messages))), MAX_LINKS)

@@ -21,6 +21,13 @@ from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.state_machine import make_node_state
+from weaklink.harness.recording.recording import (
+    MessageOutcome,
+    MessageRecord,
+    Recording,
+    StateRecord,
+    StepRecord,
+)
 from weaklink.harness.report import write_results_index
 from weaklink.harness.report.fault_bands import list_background_bands
 from weaklink.harness.report.incidents.incident import Incident
@@ -128,6 +135,39 @@ def test_only_a_minority_is_blamed_for_a_difference(tmp_path: Path) -> None:
 def test_addition_that_a_replica_lacks_is_marked(tmp_path: Path) -> None:
     marks = describe_sets(tmp_path, {"n1": [1, 2, 3], "n2": [1, 3]}).marks
     assert [(mark.node, mark.start) for mark in marks if not mark.is_wrong] == [("n1", 21 * MS)]
+
+
+def describe_recorded(tmp_path: Path, check: str, code: str, **recorded: Any) -> Incident:
+    """Describe a failure at 9 ms, in two chains of two nodes."""
+    history = build_history(ok_op(0, 9, 0, "write", 1, node="n1"))
+    groups = {"n1": "a", "n2": "a", "n3": "b", "n4": "b"}
+    history.node_states = {
+        node: replace(make_node_state([], {}), group=group) for node, group in groups.items()
+    }
+    recording = Recording(nodes=tuple(groups), windows=((0, 9 * MS),), **recorded)
+    records = replace(load_run_records(tmp_path, history), recording=recording)
+    finding = Finding(code, "it failed", details={"node": "n1", "time_ns": 9 * MS})
+    return describe_incident(check, CheckResult.invalid(finding), records)
+
+
+def test_stall_shows_the_lag_within_a_chain_and_its_messages_first(tmp_path: Path) -> None:
+    ends = {"n1": "282", "n2": "233 (term 2)", "n3": "5", "n4": "5"}
+    states = [StateRecord(0, node, {"last entry": end}) for node, end in ends.items()]
+    sent = [*((node, "n1", "Heartbeat") for node in ("n2", "n3", "n4")), ("n1", "n2", "Update")]
+    messages = [MessageRecord(*row, "", 9 * MS, MessageOutcome.DELIVERED) for row in sent]
+    nodes, traffic = describe_recorded(
+        tmp_path, "liveness", "cluster-stalled", states=states, messages=messages
+    ).tables
+    lags = {row[0].text: row[2].text for row in nodes.rows if row[2].text}
+    assert lags == {"n2": "ends at entry 233,\nn1 at 282"}
+    assert [row[-1].text for row in traffic.rows] == ["Update()", "Heartbeat()"]
+
+
+def test_crash_shows_its_causes_instead_of_idle_steps(tmp_path: Path) -> None:
+    idle = [StepRecord(time * MS, "n1", "idles") for time in range(2, 9)]
+    steps = [StepRecord(MS, "n2", "asks", rank=2), *idle, StepRecord(9 * MS, "n1", "dies", rank=1)]
+    table = describe_recorded(tmp_path, "node-crashes", "node-crashed", steps=steps).tables[0]
+    assert [tuple(row[1]) for row in table.rows] == [("n2: asks", False), ("n1: dies", True)]
 
 
 def make_random_failure(rng: Random) -> tuple[History, str, CheckResult]:
