@@ -33,10 +33,13 @@ from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.plan.matrix_labels import format_cell
+from weaklink.harness.report.incidents.selection import INCIDENT_PLOTS
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.report.plots.descriptions import read_description
+from weaklink.harness.report.rule_plots import RULE_PLOT
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.results.atomic_files import write_atomic
+from weaklink.harness.results.attribution import SYSTEM
 from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
 from weaklink.harness.results.file_ownership import check_replaceable
 from weaklink.harness.results.headlines import capitalize_sentence, first_clause
@@ -121,6 +124,8 @@ class _SavedFailure(Struct, frozen=True):
 
     cause: str = ""
     details: str = ""
+    run: str = ""
+    attribution: dict[str, str] = {}
 
 
 class FailureCard(Struct, frozen=True):
@@ -128,6 +133,7 @@ class FailureCard(Struct, frozen=True):
 
     Attributes:
         number: Its position among all groups, from 1.
+        system: The name of the system under test, or "" if the run has no failure report.
         cause: The likely cause in a sentence, or "".
         plot: The plot that best explains the failure, if there is one.
         details: The check's message or the error, if no plot of an anomaly says as much.
@@ -135,6 +141,7 @@ class FailureCard(Struct, frozen=True):
 
     group: FailureGroup
     number: int
+    system: str
     cause: str
     plot: Path | None
     details: str
@@ -285,8 +292,16 @@ def _build_failure_card(group: FailureGroup, number: int) -> FailureCard:
     if group.run_dir:
         with suppress(UserError):
             saved = safe_read_json(group.run_dir / FAILURE_JSON_FILE, _SavedFailure)
+    system = saved.run.partition(", plan ")[0]
     if group.plot:
-        return FailureCard(group, number, saved.cause, group.plot, "")
+        # If the system is at fault, the cause only names the nearest faults. These pictures show
+        # the faults that matter, and a stall is found only while no fault is active.
+        is_explained = saved.attribution.get("component") == SYSTEM and (
+            group.plot.stem in (RULE_PLOT, *INCIDENT_PLOTS)
+            or FindingCode.NO_PROGRESS in group.signature
+        )
+        cause = "" if is_explained else saved.cause
+        return FailureCard(group, number, system, cause, group.plot, "")
 
     plot = None
     for code, name in _CHART_BY_CODE.items():
@@ -295,7 +310,7 @@ def _build_failure_card(group: FailureGroup, number: int) -> FailureCard:
     details = saved.details
     if details.partition("; ")[0].lower() in group.summary.lower():
         details = details.partition("; ")[2]
-    return FailureCard(group, number, saved.cause, plot, details)
+    return FailureCard(group, number, system, saved.cause, plot, details)
 
 
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:

@@ -51,7 +51,6 @@ from weaklink.nemesis.recorded.intervals import (
     select_faults,
 )
 
-NO_CYCLE_NOTE = "No cycle of arrows is drawn, because the reasoning above does not need one."
 MARGIN = 22.0
 LANES_LEFT = 118.0
 HEADING_FONT = Font(11, weight="bold")
@@ -313,8 +312,6 @@ class AnomalyTimeline:
                 "One process used several sessions. Linearizability applies across sessions, but "
                 "weaker guarantees, such as reading one's own writes, apply only within each."
             )
-        if not view.is_about_transactions and not view.proof.cycle:
-            notes.append(NO_CYCLE_NOTE)
         if len(self._calls) < view.op_count:
             notes.append(
                 f"Only {len(self._calls)} of the {view.op_count:,} operations involved are drawn."

@@ -373,3 +373,27 @@ def test_card_of_a_violated_rule_also_shows_its_harm(tmp_path: Path) -> None:
     page = report.write_results_index(tmp_path).read_text()
     assert [Path(link).name for link in list_images(page)] == ["rule.png", "rule-harm.svg"]
     assert "<p>A read &lt; 3</p>" in page
+
+
+@pytest.mark.parametrize(
+    ("plot", "signature", "component", "has_cause"),
+    [
+        ("rule", "s", "system", False),
+        ("outage", "s", "system", False),
+        ("1", "zookeeper: progress: no-progress", "system", False),
+        ("1", "s", "system", True),
+        ("crash", "s", "machine", True),
+    ],
+)
+def test_card_names_its_system_and_has_one_account_of_the_faults(
+    tmp_path: Path, plot: str, signature: str, component: str, has_cause: bool
+) -> None:
+    run_dir = write_run(tmp_path, "a", "20270101T000000", exit_code=1, signature=signature)
+    (run_dir / "anomalies").mkdir()
+    (run_dir / f"anomalies/{plot}.png").touch()
+    attribution = {"component": component, "reason": ""}
+    saved = {"cause": "A guess.", "run": "raft, plan a, seed 1", "attribution": attribution}
+    write_json(run_dir / "failure.json", saved)
+    page = report.write_results_index(tmp_path).read_text()
+    assert "System raft, plan a" in page
+    assert ("A guess." in page) == has_cause

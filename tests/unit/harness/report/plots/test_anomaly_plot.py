@@ -32,7 +32,6 @@ from weaklink.harness.history.op import FAIL, INFO, OK, observation
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.edge_kinds import EDGE_KINDS
 from weaklink.harness.report.plots.anomaly import plot_anomaly
-from weaklink.harness.report.plots.anomaly_timeline import NO_CYCLE_NOTE
 from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.sketch import Sketch
@@ -92,17 +91,15 @@ def test_plot_has_the_proof_and_its_fault_but_no_bystander(tmp_path: Path) -> No
     assert texts.count("A: write 4 ✓") == 2
     for kind in ("rt", "rw"):  # Once at the arrow, and once in the legend.
         assert texts.count(EDGE_KINDS[kind].title) == 2
-    assert NO_CYCLE_NOTE not in texts
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("edge_count", [0, 1])
-def test_plot_without_a_cycle_says_so_and_has_no_arrow(tmp_path: Path, edge_count: int) -> None:
+def test_plot_without_a_cycle_has_no_arrow(tmp_path: Path, edge_count: int) -> None:
     history, anomaly = stale_read_example()
     texts = list_texts(
         draw(tmp_path, history, with_proof(anomaly, edges=anomaly.proof.cycle[:edge_count]))
     )
-    assert NO_CYCLE_NOTE in texts
     assert CYCLE_HEADING not in texts and EDGE_KINDS["rt"].title not in texts
 
 
@@ -120,7 +117,7 @@ def test_anomaly_without_an_operation_shows_its_evidence(tmp_path: Path, has_eve
     figure = draw(tmp_path, History([event]), anomaly)
     texts = list_texts(figure)
     assert find_layout_flaws(figure) == []
-    assert {"log of n1", "log of n2", "entry 7, zxid 1:7", NO_CYCLE_NOTE} <= set(texts)
+    assert {"log of n1", "log of n2", "entry 7, zxid 1:7"} <= set(texts)
     assert ("notification: changed /x" in texts) == has_event
     assert any(text.startswith("A zxid is") for text in texts)
 
