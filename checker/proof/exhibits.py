@@ -154,6 +154,7 @@ class SpaceTimeDiagram(Struct, frozen=True, omit_defaults=True):
         states: The named fields of the main nodes' states at the violation.
         difference: How the data of two replicas differs after the same log entry, if it does.
         harm: A sentence about what the clients saw when the run continued.
+        meaning: What any violation of this rule means, if the system says so.
     """
 
     code: str
@@ -163,6 +164,7 @@ class SpaceTimeDiagram(Struct, frozen=True, omit_defaults=True):
     states: dict[str, dict[str, str]] = {}
     difference: str = ""
     harm: str = ""
+    meaning: str = ""
 
     def __post_init__(self) -> None:
         """Raise ValueError if there is no step, or a message refers to one that does not exist."""

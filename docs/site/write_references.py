@@ -14,9 +14,10 @@ from pkgutil import resolve_name
 
 from docs.site.additions import format_additions
 from docs.site.cli_reference import format_cli_reference
-from docs.site.code_reference import update_code_tables
+from docs.site.code_reference import update_code_tables, update_invariant_table
 from docs.site.plan_reference import format_plan_reference
 from docs.site.shared_rows import link_repeated_rows, move_common_rows
+from weaklink.systems.craq.system import Craq
 
 ROOT = Path(__file__).parents[2]
 MARKER = "<!-- `make reference` generates the rest of this page from the code. -->"
@@ -62,10 +63,12 @@ def render_pages() -> dict[Path, str]:
 
 
 def render_code_pages() -> dict[Path, str]:
-    """Return each page of codes, with newly generated tables of verdict codes."""
+    """Return each page of codes, with newly generated tables."""
     return {
         path: update_code_tables(
-            path.read_text(encoding="utf-8"), [code.rule for code in resolve_name(codes)]
+            # CRAQ can be coordinated by ZooKeeper, so it has the rules of all three systems.
+            update_invariant_table(path.read_text(encoding="utf-8"), Craq.rule_meanings),
+            [code.rule for code in resolve_name(codes)],
         )
         for path, codes in _CODES_BY_PAGE.items()
         if path.exists()  # Applications are optional.

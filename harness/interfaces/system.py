@@ -317,9 +317,12 @@ class StateMachineSystem(System):
 
     Attributes:
         record: The msgspec type (a tagged union) of the records in the write-ahead log.
+        rule_meanings: By the code of a rule or invariant, a sentence that says what its violation
+            means. The picture of a violation shows it.
     """
 
     record: Any = None
+    rule_meanings: Mapping[str, str] = MappingProxyType({})
     drivers = MappingProxyType(
         {
             DriverMode.SIM: DriverKind.SIM,
@@ -384,6 +387,7 @@ class DelegatingSystem(StateMachineSystem):
         self.roles = inner.roles
         self.message = inner.message
         self.record = inner.record
+        self.rule_meanings = inner.rule_meanings
         self.capabilities = inner.capabilities
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import itemgetter
@@ -126,6 +127,8 @@ def choose_focus(
             intervals.append((call.invoke.time, call.last_op.time))
 
     first = invalid[0]
+    if first.findings and not first.anomalies:
+        keys += _list_named_keys(first.findings[0].message, history)
     calls = _find_calls(first.anomalies[0], history) if first.anomalies else ()
     observations = _find_observations(first.anomalies[0], history) if first.anomalies else ()
     if calls:
@@ -199,6 +202,13 @@ def _list_stuck_times(results: Sequence[CheckResult], history: History) -> Itera
         time = find_stuck_time(result.findings[0], history) if result.findings else None
         if time is not None:
             yield time
+
+
+def _list_named_keys(message: str, history: History) -> list[Any]:
+    """Return the workload's keys that a message names, as in "version 2 of key 4"."""
+    names = set(re.findall(r"\bkey ([\w/-]+)", message))
+    keys = (key for call in history.calls for key in _list_keys(call.invoke))
+    return [key for key in keys if str(key) in names] if names else []
 
 
 def _select_keys(keys: Iterable[Any]) -> tuple[Any, ...]:

@@ -330,7 +330,7 @@ def truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
 
 def _name_zxid(field: str, value: Any) -> Any:
     """Return a field's value, or a text such as "1:30" if it is a ZooKeeper transaction ID."""
-    is_zxid = type(value) is int and value > 0 and field.endswith(("zxid", "applied_position"))
+    is_zxid = type(value) is int and value > 0 and field.endswith(("zxid", "position"))
     return format_zxid(value) if is_zxid else value
 
 

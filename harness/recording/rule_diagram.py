@@ -284,11 +284,9 @@ class _DiagramBuilder:
         row = self._rows[index]
         sent = [message for message in messages if message.sending_step == index]
         before, after = self._states.get(index, ({}, {}))
-        changes = [
-            f"{name} {before[name]} → {value}"
-            for name, value in after.items()
-            if before.get(name, value) != value
-        ]
+        changed = [name for name, value in after.items() if before.get(name, value) != value]
+        changed.sort(key=lambda name: not name.startswith("key "))  # The violation names those.
+        changes = [f"{name} {before[name]} → {after[name]}" for name in changed]
         has_input = row.shows_input or any(m.receiving_step == index for m in messages)
         actions = [self._describe_input(index)] if has_input else []
         wrong_action = None
@@ -319,7 +317,7 @@ class _DiagramBuilder:
             delay = 0 if step.cause is None else step.time - self._steps[step.cause].time
             return f"{text}, {format_duration(delay)} late" if delay >= _LONG_DELAY else text
         if step.kind == START and step.input:
-            return f"reads its disk, which ends with {self._formatter.summarize(step.input[-1])}"
+            return "recovers its state from its disk"
         return self._describer.describe_input(step)
 
     def _describe_effects(

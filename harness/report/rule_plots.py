@@ -30,8 +30,9 @@ def plot_rule(
     png: bool,
 ) -> None:
     """Plot the proof of a violated rule, in front of the faults of its run."""
+    forbidden = f" It forbids this: {diagram.meaning}" if diagram.meaning else ""
     anomaly = Anomaly(
-        f"The rule {diagram.code} is broken at the red step (✗). The others led to it.",
+        f"The red step (✗) breaks the rule {diagram.code}.{forbidden}",
         Proof((), exhibits=(diagram,)),
         (diagram.steps[0].time, diagram.steps[-1].time),
         headline=diagram.message,

@@ -254,8 +254,8 @@ class CraqNode(ChainReplica):
         """Summarize the replica's chain and log, and its clean and dirty versions of `keys`."""
         fields: dict[str, object] = {
             "chain": self.position.config.describe_nodes(),
-            "chain epoch (messages)": self.epoch,
-            "layout epoch (roles)": self.layout.version,
+            "chain epoch": self.epoch,
+            "layout epoch": self.layout.version,
             "last entry": self.store.last_seq,
             "commit": self.store.committed_seq,
             "caught up": "yes" if self.is_synced else "no",

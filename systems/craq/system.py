@@ -44,6 +44,7 @@ from weaklink.systems.craq.cluster_config import (
     initial_layout,
 )
 from weaklink.systems.craq.invariants.chains import ChainInvariants
+from weaklink.systems.craq.invariants.meanings import CRAQ_RULES
 from weaklink.systems.craq.liveness import CraqLiveness
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import CraqMessage, CraqRecord, Redirect, Reply, Request
@@ -52,6 +53,8 @@ from weaklink.systems.craq.read_path import BOUNDED, STRONG, StalenessBound
 from weaklink.systems.craq.tolerated_faults import declare_craq_faults
 from weaklink.systems.craq.update_evaluation import TXN
 from weaklink.systems.craq.zookeeper_coordination import ElectedManager, RegisteredCraqNode
+from weaklink.systems.raft.invariants.meanings import RAFT_RULES
+from weaklink.systems.zookeeper.invariants.meanings import ZOOKEEPER_RULES
 from weaklink.systems.zookeeper.server import ZooKeeperServer
 from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
 from weaklink.systems.zookeeper.system import (
@@ -176,6 +179,7 @@ class Craq(StateMachineSystem):
     """
 
     name = "craq"
+    rule_meanings = RAFT_RULES | ZOOKEEPER_RULES | CRAQ_RULES
     roles: frozenset[str] = frozenset({"head", "middle", "tail", "manager"})
     supports = OPERATIONS | CRAQ_ADMIN_OPERATIONS
     capabilities = SystemCapabilities(

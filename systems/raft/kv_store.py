@@ -54,6 +54,7 @@ from weaklink.harness.interfaces.system import (
     node_names,
 )
 from weaklink.systems.raft.invariants.kv_store import KvInvariants
+from weaklink.systems.raft.invariants.meanings import RAFT_RULES
 from weaklink.systems.raft.kv_message import KvRead, KvReply, KvWrite
 from weaklink.systems.raft.kv_state_machine import (
     MAX_CACHED_RESULTS,
@@ -139,6 +140,7 @@ class RaftStore(StateMachineSystem):
     """A linearizable key-value store on Raft."""
 
     name = "raft"
+    rule_meanings = RAFT_RULES
     roles = frozenset({"leader", "follower"})
     supports = (
         frozenset({"read", "write", "delete", "cas", "append", "increment", "txn"})

@@ -66,6 +66,7 @@ from weaklink.harness.interfaces.system import (
     SystemCapabilities,
     node_names,
 )
+from weaklink.systems.raft.invariants.meanings import RAFT_RULES
 from weaklink.systems.raft.kv_store import (
     ADMIN_TIMEOUT_FACTOR,
     DELAYS_PER_OP,
@@ -80,6 +81,7 @@ from weaklink.systems.raft.timing import RaftTimeouts
 from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 from weaklink.systems.zookeeper.client import ZkSessionClient
 from weaklink.systems.zookeeper.data_tree import DEFAULT_MAX_TREE_BYTES
+from weaklink.systems.zookeeper.invariants.meanings import ZOOKEEPER_RULES
 from weaklink.systems.zookeeper.invariants.server import ZooKeeperInvariants
 from weaklink.systems.zookeeper.limits import FUZZED_ZOOKEEPER_LIMITS, ZooKeeperLimits
 from weaklink.systems.zookeeper.message import (
@@ -152,6 +154,7 @@ class BundledZooKeeper(StateMachineSystem):
     """A ZooKeeper-like coordination service on the bundled Raft log."""
 
     name = "zookeeper"
+    rule_meanings = RAFT_RULES | ZOOKEEPER_RULES
     roles = frozenset({"leader", "follower"})
     supports = OPERATIONS
     message = (

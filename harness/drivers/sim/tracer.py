@@ -24,6 +24,7 @@ from weaklink.harness.drivers.sim.driver import SimRun, infrequent_gc
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.recording_system import RecordingSystem, ReplayScope, StopReplay
 from weaklink.harness.interfaces.driver import DriverConfig, DriverResult, InterpreterPort
+from weaklink.harness.interfaces.system import StateMachineSystem
 from weaklink.harness.recording.builder import build_recording
 from weaklink.harness.recording.focus import (
     RecordingFocus,
@@ -118,6 +119,8 @@ def replay_with_trace(
         complete = merge_windows([*scope.windows, (scope.citable_from, scope.end)])
         start = max((start for start, _ in complete if start <= steps[origin].time), default=0)
         diagram, claims = build_diagram(raw, violation, start, formatter)
+        if isinstance(config.system, StateMachineSystem):
+            diagram = replace(diagram, meaning=config.system.rule_meanings.get(diagram.code, ""))
         earlier = steps[: violation.step_count]
         chosen = select_invariant_steps(earlier, claims, violation.error.info.message)
         focus = replace(focus, origin=steps[origin].time)

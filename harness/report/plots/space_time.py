@@ -131,6 +131,8 @@ class _SpaceTimePlot:
         if step.changes:
             y = self._add_text(" · ".join(step.changes), _CHANGE_FONT, y, 20)
         if step.is_culprit:
+            if difference := self._diagram.difference:
+                y = self._add_text(f"The difference: {difference}", _WRONG_ACTION_FONT, y, 20)
             area = Area(MARGIN, top - 5, self._right + 6, y + 5)
             self._sketch.add_background(area, _CULPRIT_STYLE)
         return y
@@ -213,8 +215,6 @@ class _SpaceTimePlot:
             (f"{node} afterwards:", " · ".join(f"{name} {value}" for name, value in state.items()))
             for node, state in self._diagram.states.items()
         ]
-        if self._diagram.difference:
-            lines.append(("The difference:", self._diagram.difference))
         if self._other_faults:
             labels = list(dict.fromkeys(fault.label for fault in self._other_faults))
             if len(labels) > _MAX_OTHER_FAULTS:

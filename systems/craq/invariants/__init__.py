@@ -15,6 +15,7 @@ node has received, sent and synced. A wrong step is reported even if it does no 
     transactions   two-phase commit
     manager        leases, evictions and joins
     cite           the earlier steps that a violation shows in its picture
+    meanings       what each code means
 
 The modules `chains` and `versions` have the invariants of states, which are checked periodically.
 """

@@ -17,6 +17,7 @@ justifies it. A wrong step is therefore reported even if it does no damage in th
     cluster      the safety properties that concern several nodes
     kv_store     the replies of the key-value store
     cite         the earlier steps that a violation shows in its picture
+    meanings     what each code means
 
 These modules use none of the protocol's logic, so that a bug in it cannot hide itself.
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from itertools import zip_longest
 from typing import Any
 
 from weaklink.harness.base.cited_steps import CitedStep
@@ -72,6 +73,15 @@ class SyncedRaftState:
     def cite_term(self) -> CitedStep:
         """Cite the write of the current term and vote."""
         return cite.hard_state(self.node, self.term, self.voted_for)
+
+    def describe_difference(self, entries: Sequence[RaftEntry[Any]]) -> str:
+        """Say where `entries`, which follow the snapshot, first differ from the synced ones."""
+        pairs = enumerate(zip_longest(entries, self.entries), self.snapshot_index + 1)
+        index, pair = next((index, pair) for index, pair in pairs if pair[0] != pair[1])
+        found, synced = (f"an entry of term {entry.term}" if entry else "nothing" for entry in pair)
+        if found == synced:
+            synced = "another one"
+        return f"{found} at index {index}, where it had synced {synced}"
 
     def cite_log_end(self) -> CitedStep:
         """Cite the write of the last entry, or of the snapshot if no entry follows it."""

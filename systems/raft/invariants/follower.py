@@ -114,10 +114,14 @@ class FollowerRules:
         leader_commit = self._leader_commits.get(disk.term, 0)
         match_index = self._match_indexes.get(disk.term, 0)
         if index > leader_commit or index > match_index:
+            leader = f"the leader of term {disk.term}"
+            problem = (
+                f"{leader} has announced commits only up to entry {leader_commit}"
+                if index > leader_commit
+                else f"its log is known to match that of {leader} only up to entry {match_index}"
+            )
             raise InvariantViolationError(
-                f"{disk.node} committed entry {index}, but the leader of term {disk.term} has "
-                f"announced the commit of entry {leader_commit}, and their logs are known to match "
-                f"up to entry {match_index}",
+                f"{disk.node} committed entry {index}, but {problem}",
                 code="raft-follower-commit-ahead",
                 node=disk.node,
                 steps=[

@@ -250,9 +250,10 @@ class RaftMonitor:
 
     def _check_start(self) -> None:
         self._voter.on_start(self.now)
-        if self.replica.raft.log.entries != self.disk.entries:
+        entries = self.replica.raft.log.entries
+        if entries != self.disk.entries:
             raise InvariantViolationError(
-                f"{self.node} recovered a log that differs from the one that it had synced",
+                f"{self.node} recovered {self.disk.describe_difference(entries)}",
                 code="raft-state-not-synced",
                 node=self.node,
                 steps=[

@@ -10,4 +10,5 @@ Raft (see systems.raft.invariants).
     expiry       when a leader may expire a session
     client       what a client tells the next server when it reconnects
     cite         the earlier steps that a violation shows in its picture
+    meanings     what each code means
 """

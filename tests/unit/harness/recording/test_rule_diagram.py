@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from typing import Any
 
 import pytest
@@ -25,6 +26,7 @@ from weaklink.harness.recording.recorded_steps import (
 )
 from weaklink.harness.recording.recording import MessageOutcome, StateRecord
 from weaklink.harness.recording.rule_diagram import MAX_ARROWS, RuleViolation, build_diagram
+from weaklink.systems.craq.system import Craq
 
 
 class Vote(Struct, frozen=True):
@@ -132,3 +134,21 @@ def test_every_rule_of_the_bundled_systems_cites_steps() -> None:
     ]
     assert len(errors) > 90
     assert [place for place, keywords in errors if "steps" not in keywords] == []
+
+
+def test_every_bundled_rule_has_a_meaning() -> None:
+    codes = {
+        code
+        for path in (ROOT / "systems").glob("*/invariants/*.py")
+        for code in re.findall(r'code="([^"]+)"', path.read_text())
+    }
+    assert codes and codes <= Craq.rule_meanings.keys()
+
+
+def test_restart_does_not_quote_the_last_record_on_the_disk() -> None:
+    diagram = draw(CitedStep.persisting("n1", Vote, "it"))
+    restart = next(step for step in diagram.steps if step.claim == "restarts")
+    assert (restart.actions, restart.changes) == (
+        ("recovers its state from its disk",),
+        ("term 5 → 1",),
+    )

@@ -327,3 +327,18 @@ def test_detects_lease_that_outlasts_an_election_without_any_read() -> None:
     net.clock_offset = -6_000 * MS
     with pytest.raises(InvariantViolationError, match="held its lease"):
         net.run(2_000 * MS)
+
+
+@pytest.mark.parametrize(
+    ("terms", "expected"),
+    [
+        ([1, 1, 2], "an entry of term 1 at index 9, where it had synced an entry of term 2"),
+        ([1], "nothing at index 9, where it had synced an entry of term 2"),
+        ([1, 2, 2], "an entry of term 2 at index 10, where it had synced nothing"),
+    ],
+)
+def test_recovered_log_is_compared_with_the_synced_one(terms: list[int], expected: str) -> None:
+    disk = SyncedRaftState("n1", RaftConfiguration({"n1": 0}))
+    disk.snapshot_index = 7
+    disk.entries = [RaftEntry(term, "", 0, None, 0) for term in (1, 2)]
+    assert disk.describe_difference([RaftEntry(term, "", 0, None, 0) for term in terms]) == expected
