@@ -310,8 +310,9 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
         for link in (ROOT / "src/weaklink").iterdir()
         if link.is_symlink()
     }
-    assert linked == in_wheel
-    assert set(in_wheel) <= set(build["only-include"])
+    # These are found by their paths, in a wheel as in a checkout, so they need no links.
+    assert linked | {"bench": "weaklink/bench", "docs": "weaklink/docs"} == in_wheel
+    assert set(in_wheel) <= {path.partition("/")[0] for path in build["only-include"]}
 
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
