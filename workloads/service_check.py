@@ -39,6 +39,7 @@ from weaklink.harness.interfaces.service_check import (
     ServiceSymptom,
 )
 
+CONNECTION_LOST = "connection-lost"
 RETRY_DELAY = 200 * MS
 CONFLICT_TIME = 250 * MS  # For how long a step may be rejected because of the previous one.
 STREAK_TIME = 5 * SECOND  # Rounds that have passed for this long are enough, however few they are.
@@ -128,6 +129,8 @@ class ServiceCheck:
         report.lease = sequence.lease
         self._baseline_counts: dict[str, int] = {}  # How many nodes served each operation.
         self._last_sent: Nanos = 0
+        self._used_threads: set[int] = set()  # Since the latest faults.
+        self._met_old_connection = False  # In the current round.
         self._bound_operations: set[str] = set()  # Those of the steps that stay with one client.
 
     def run_baseline(self) -> Script[None]:
@@ -178,6 +181,7 @@ class ServiceCheck:
         """
         sequence = self._sequence
         self._starting_nodes = starting_nodes
+        self._used_threads.clear()
         rounds = self._settings.rounds
         used_keys = sequence.list_keys()
         if is_brief:
@@ -271,6 +275,7 @@ class ServiceCheck:
 
         A failed round is repeated with the same key and the same clients. Each relapse doubles the
         streak that is needed, or else a system that fails at random would pass sooner or later.
+        It is no relapse if a client's first request finds that a fault has closed its connection.
         """
         runner = self._runner
         deadline = runner.now + self._settings.timeout + self._sequence.lease
@@ -287,6 +292,7 @@ class ServiceCheck:
                 return
             key = keys[turn % len(keys)]
             started = runner.now
+            self._met_old_connection = False
             failure = yield from self._check_round(run, key, turn, is_full=needs_streak)
             if failure is None:
                 self._record_setback(failed_at)
@@ -302,7 +308,8 @@ class ServiceCheck:
             self.last_failure = failed_at[-1]
             # A refusal, as at a change of leader, only delays the check. So does its aftermath,
             # such as a lock that could not be released.
-            if streak and len(failed_at) == 1 and failure.symptom is not ServiceSymptom.REFUSED:
+            is_delay = failure.symptom is ServiceSymptom.REFUSED or self._met_old_connection
+            if streak and len(failed_at) == 1 and not is_delay:
                 relapses += 1
                 streak = 0
             limit = max(deadline, start_deadline) if self._awaits_start(failure) else deadline
@@ -470,6 +477,9 @@ class ServiceCheck:
         self._last_sent = self._runner.now
         call = yield from self._runner.call(thread, request)
         self._sequence.on_completion(call.last_op)
+        if thread not in self._used_threads and call.last_op.code == CONNECTION_LOST:
+            self._met_old_connection = True
+        self._used_threads.add(thread)
         return call
 
     def _choose_thread(self, node: NodeId, turn: int) -> int:

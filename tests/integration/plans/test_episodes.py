@@ -198,6 +198,25 @@ def test_slow_recovery_from_any_episode_fails_only_against_a_declared_limit() ->
     assert late.results["availability"].has_code("recovered-late")
 
 
+@pytest.mark.parametrize(("loss_rate", "exit_code"), [(0, EXIT_OK), (0.1, EXIT_FAILED)])
+def test_each_idle_client_may_find_its_connection_closed_once(
+    loss_rate: float, exit_code: int
+) -> None:
+    clients = 90
+    reconnected = set()
+
+    def close_connections(request: StoreRequest) -> Any:
+        if request.age_s < 0:
+            return None
+        thread = request.op.process % clients
+        is_closed = thread not in reconnected or request.rng.random() < loss_rate
+        reconnected.add(thread)
+        return is_closed and "connection-lost"
+
+    result, _ = run_crash(close_connections, concurrency=clients, rate=5)
+    assert result.exit_code == exit_code
+
+
 def test_only_a_restarted_node_gets_time_to_load() -> None:
     def stall_other_node(request: StoreRequest) -> Any:
         return request.node == "n3" and 0 <= request.age_s < 50 and "loading"
