@@ -41,6 +41,8 @@ class Pedant(Monitor):
 
 
 class Harmless(Majority):
+    rule_meanings = {"pedantry": "A node answered."}
+
     def invariants(self):
         return type("Pedantic", (StepChecker,), {"monitor_node": lambda *_: Pedant("", [])})()
 """
@@ -99,6 +101,7 @@ def test_harmless_violation_says_that_no_client_noticed(tmp_path: Path) -> None:
     assert flaws == []
     assert read_recording(run_dir)["diagram"]["harm"].startswith("No client noticed")
     assert not (run_dir / "anomalies/rule-harm.svg").exists()
+    assert "It forbids this: A node answered." in (run_dir / "anomalies/rule.svg").read_text()
 
 
 @pytest.mark.usefixtures("guide")

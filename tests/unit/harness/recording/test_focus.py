@@ -3,8 +3,10 @@
 import pytest
 
 from tests.support.builders.anomalies import AnomalyBuilder
+from tests.support.builders.histories import build_history, ok_op
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
@@ -44,3 +46,10 @@ def test_start_of_a_liveness_failure_and_the_stuck_state_are_recorded(
     assert focus and focus.stuck_times == (stuck_s * SECOND,)
     windows = focus.fit_windows(lambda windows: True, SECOND)
     assert is_in_windows(5 * SECOND, windows) and is_in_windows(stuck_s * SECOND, windows)
+
+
+@pytest.mark.parametrize(("message", "keys"), [("n1 lost key 4", (4,)), ("entry 4, key 41", ())])
+def test_keys_that_a_violation_names_are_recorded(message: str, keys: tuple[int, ...]) -> None:
+    history = build_history(ok_op(0, 1, 0, "write", 1, key=4), ok_op(2, 3, 0, "write", 1, key=5))
+    focus = choose_focus(history, {"any": CheckResult.invalid(Finding("rule", message))}, {})
+    assert focus and focus.keys == keys

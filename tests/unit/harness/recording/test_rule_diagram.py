@@ -152,3 +152,12 @@ def test_restart_does_not_quote_the_last_record_on_the_disk() -> None:
         ("recovers its state from its disk",),
         ("term 5 → 1",),
     )
+
+
+class Reply(Struct, frozen=True):
+    position: int
+
+
+@pytest.mark.parametrize(("position", "text"), [(6 << 32 | 82, "6:82"), (82, "82")])
+def test_log_position_is_shown_as_term_and_index(position: int, text: str) -> None:
+    assert ValueFormatter(lambda text: text).summarize(Reply(position)) == f"Reply(position={text})"
