@@ -48,6 +48,7 @@ IO_BOUNDARY = (
     "weaklink.harness.base.child_process",
     "weaklink.harness.base.fatal_signals",  # Only for the numbers of the signals.
     "weaklink.harness.base.log_patterns",
+    "weaklink.harness.cli.commands.verify",
     "weaklink.harness.cli.invocation",
     "weaklink.harness.cli.progress",
     "weaklink.harness.cli.terminal",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import shlex
 import sys
+import time
 
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import (
@@ -85,6 +86,7 @@ class _ProgressPrinter:
         self._failure = failure
         self._timer = LineTimer()
         self._progress: VerifyProgress | None = None
+        self._started_s = time.monotonic()
 
     def print_event(self, event: SearchEvent) -> None:
         if isinstance(event, VerifyProgress):
@@ -93,7 +95,9 @@ class _ProgressPrinter:
             self._progress = event
         elif isinstance(event, CampaignProgress) and self._progress:
             if sys.stderr.isatty() or self._timer.restart_if_due():
-                echo_progress(_describe_progress(self._progress), err=True)
+                elapsed_s = time.monotonic() - self._started_s
+                time_left = describe_time_left(self._progress, elapsed_s)
+                echo_progress(_describe_progress(self._progress) + time_left, err=True)
 
     def _print_goal(self, needed: int) -> None:
         failure = self._failure
@@ -112,6 +116,19 @@ def _describe_progress(progress: VerifyProgress) -> str:
     if progress.original_needed:
         text += f"; {progress.original_passed} of {progress.original_needed} of the original plan"
     return text
+
+
+def describe_time_left(progress: VerifyProgress, elapsed_s: float) -> str:
+    """Return a clause on how long the remaining runs will take at this rate, or "".
+
+    >>> describe_time_left(VerifyProgress(3, 39, 0.5, 0, 1), elapsed_s=40)
+    '; about 8 min left'
+    """
+    remaining = progress.needed - progress.passed
+    if not progress.passed or remaining <= 0:
+        return ""
+    minutes = math.ceil(elapsed_s / progress.passed * remaining / 60)
+    return f"; about {minutes:,} min left"
 
 
 def _explain_result(
