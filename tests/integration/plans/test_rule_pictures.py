@@ -122,4 +122,5 @@ def test_seeded_bug_has_a_picture(bug: str, tmp_path: Path) -> None:
         if search.run_trial(plan, seed, 0, seed).failed_check:
             assert run_and_check_picture(plan, tmp_path)[1] == []
             return
-    assert bug not in SLOW_BUGS  # The others may need a longer search.
+    assert bug not in SLOW_BUGS
+    pytest.skip("the bug needs a longer search")
