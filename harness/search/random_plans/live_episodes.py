@@ -136,6 +136,13 @@ def draw_brief(cluster: LiveCluster, rng: Random, turn: int, label: str) -> Draw
     return _to_episode(f"brief-{kind}", cluster, timeline, group)
 
 
+def draw_crash(
+    crashes: frozenset[str], cluster: LiveCluster, rng: Random, turn: int, label: str
+) -> DrawnEpisode:
+    """Draw one of these `crashes`, after which its nodes restart at once."""
+    return draw_brief(cluster.with_kinds(crashes), rng, turn, label)
+
+
 def draw_busy(cluster: LiveCluster, rng: Random, turn: int, label: str) -> DrawnEpisode:
     """Draw seconds of undisturbed traffic, in which background tasks can act, and a mild fault."""
     traits = cluster.traits

@@ -222,23 +222,21 @@ def _add_episodes(
     if kind is LiveRunKind.CRASH_POINTS:
         cluster, shares = _aim_at_crash_points(cluster, rng)
     elif kind is LiveRunKind.CRASHES:
-        cluster, shares = _aim_at_crashes(cluster, rng)
+        shares = _share_among_crashes(cluster, rng)
     else:
         shares = EPISODE_SHARES[kind]
     faults = episodes.fill_run(cluster, shares, current.plan.seed, rng)
     return limit_episodes(_add_usable_faults(current, list(faults)), current.plan.time_limit)
 
 
-def _aim_at_crashes(
-    cluster: LiveCluster, rng: Random
-) -> tuple[LiveCluster, dict[episodes.EpisodeDraw, float]]:
-    """Return the cluster with only crashes and tasks, and the episodes for it."""
+def _share_among_crashes(cluster: LiveCluster, rng: Random) -> dict[episodes.EpisodeDraw, float]:
+    """Return the episodes of a run whose only faults are crashes, if the system tolerates any."""
     crashes = cluster.traits.kinds.intersection(CRASHES)
     if not crashes:
-        return cluster, EPISODE_SHARES[LiveRunKind.MIXED]
+        return EPISODE_SHARES[LiveRunKind.MIXED]
     if KILL.name in crashes and rng.random() < ONLY_KILLS_PROBABILITY:
         crashes = frozenset({KILL.name})
-    return cluster.with_kinds(crashes), {episodes.draw_brief: 1}
+    return {partial(episodes.draw_crash, crashes): 1}
 
 
 def _aim_at_crash_points(
