@@ -166,11 +166,22 @@ def find_episode_at(episodes: Sequence[RecordedEpisode], time: Nanos) -> Recorde
     return None
 
 
+def find_origin(
+    episodes: Sequence[RecordedEpisode], time: Nanos, evidence: Iterable[Call]
+) -> RecordedEpisode | None:
+    """Return the episode of the last call in an anomaly's proof that ended before its `time`.
+
+    A write may be lost long before a read shows that. The proof's earlier calls only show what that
+    write had replaced.
+    """
+    times = [call.end_time for call in evidence if call.end_time < time]
+    return find_episode_at(episodes, max(times)) if times else None
+
+
 def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] = ()) -> str:
     """Return a phrase such as "in episode 7 of 24: isolate n2", or "" before any episode.
 
-    A write may be lost long before a read shows that. The phrase therefore also names the episode
-    of the first call in `evidence`, if that is an earlier one.
+    It also names the episode to which `evidence` goes back, if any; see `find_origin`.
     """
     episodes = find_episodes(history)
     if episode := find_episode_at(episodes, time):
@@ -180,7 +191,7 @@ def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] 
         phrase = f"after {episode.title}"
     else:
         return ""
-    origin = find_episode_at(episodes, min((call.end_time for call in evidence), default=time))
+    origin = find_origin(episodes, time, evidence)
     if origin and origin.start < episode.start:
         phrase += f", but goes back to {origin.title}"
     return phrase

@@ -47,6 +47,7 @@ def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
             echo(f"a candidate failed, but not in a new process: {shrunk.reason}")
         if shrunk.rate:
             echo(f"with other seeds, it fails in {shrunk.rate}")
+        echo("to try more candidates and seeds, increase --max-time")
     elif is_quiet() and outcome.exit_code == EXIT_OK:  # The summary would be omitted.
         echo(shrunk.summary)
     else:

@@ -12,7 +12,12 @@ from weaklink.harness.search.shrink.explicit_faults import extract_applied_fault
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.plan_times import MIN_TIME_LIMIT, floor_to_ms
 from weaklink.nemesis.episodes.visits import group_episodes
-from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episode_at, find_episodes
+from weaklink.nemesis.recorded.episodes import (
+    RecordedEpisode,
+    find_episode_at,
+    find_episodes,
+    find_origin,
+)
 
 EXCERPT_ROUNDS = 3
 
@@ -25,14 +30,14 @@ def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
     recorded = find_episodes(run.history)
     if not recorded:
         return
-    failing = find_episode_at(recorded, run.failure_time or run.history.end_time) or recorded[-1]
+    time = run.failure_time or run.history.end_time
+    failing = find_episode_at(recorded, time) or recorded[-1]
     episodes = group_episodes(run.plan.nemesis)
     names = [name for name, _ in episodes]
     last = names.index(failing.header.name)
     spans = [(last, last), (max(0, last - 1), last), (0, last)]
-    # A write may have been lost long before a read showed that.
-    times = [run.history.calls[index].end_time for index in run.counterexample]
-    if origin := find_episode_at(recorded, min(times, default=failing.start + 1)):
+    evidence = [run.history.calls[index] for index in run.counterexample]
+    if origin := find_origin(recorded, time, evidence):
         first = names.index(origin.header.name)
         spans.insert(0, (first, first))
     for first, last in dict.fromkeys(spans):

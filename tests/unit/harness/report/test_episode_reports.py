@@ -93,7 +93,9 @@ def test_lost_write_also_names_the_episode_that_acknowledged_it(
     written: int, is_earlier: bool
 ) -> None:
     write = Call(Op(0, 0, 0, "invoke", "write", 1), Op(1, written * MS, 0, "ok", "write", 1))
-    phrase = describe_episode_at(HISTORY, 900 * MS, [write])
+    replaced = Call(Op(0, 0, 1, "invoke", "write", 0), Op(1, MS, 1, "ok", "write", 0))
+    read = Call(Op(0, 0, 2, "invoke", "read", None), Op(1, 900 * MS, 2, "ok", "read", 0))
+    phrase = describe_episode_at(HISTORY, 900 * MS, [replaced, write, read])
     assert phrase.startswith("in episode 3 of 3: pause n1")
     assert phrase.endswith("but goes back to episode 1 of 3: crash n1") == is_earlier
 
