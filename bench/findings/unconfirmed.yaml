@@ -81,3 +81,9 @@
   failure: >-
     A server that was killed just after it had created a transaction log exited with an
     `EOFException` while it read that log's header.
+- system: MySQL 8.0.29
+  failure: After a kill, the primary had lost acknowledged writes to two keys.
+  notes: The task `add-first-column` had run, so the cause may be the instant `ADD COLUMN`.
+- system: NATS 2.14.0
+  failure: A work queue never delivered two acknowledged messages, after delays between its servers.
+  notes: The messages were sent with `atomic-batch`, and read with `consumer-priority-group`.
