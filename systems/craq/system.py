@@ -53,8 +53,6 @@ from weaklink.systems.craq.read_path import BOUNDED, STRONG, StalenessBound
 from weaklink.systems.craq.tolerated_faults import declare_craq_faults
 from weaklink.systems.craq.update_evaluation import TXN
 from weaklink.systems.craq.zookeeper_coordination import ElectedManager, RegisteredCraqNode
-from weaklink.systems.raft.invariants.meanings import RAFT_RULES
-from weaklink.systems.zookeeper.invariants.meanings import ZOOKEEPER_RULES
 from weaklink.systems.zookeeper.server import ZooKeeperServer
 from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
 from weaklink.systems.zookeeper.system import (
@@ -179,7 +177,7 @@ class Craq(StateMachineSystem):
     """
 
     name = "craq"
-    rule_meanings = RAFT_RULES | ZOOKEEPER_RULES | CRAQ_RULES
+    rule_meanings = BundledZooKeeper.rule_meanings | CRAQ_RULES
     roles: frozenset[str] = frozenset({"head", "middle", "tail", "manager"})
     supports = OPERATIONS | CRAQ_ADMIN_OPERATIONS
     capabilities = SystemCapabilities(
