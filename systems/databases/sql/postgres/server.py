@@ -217,6 +217,8 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
                 query = "select count(*) from pg_stat_replication where state = 'streaming'"
                 if (await session.execute(query))[0][0] < len(self.nodes) - 1:
                     return False
+                if self.serves_workload:  # Its tables must survive a crash that follows at once.
+                    await session.execute("set synchronous_commit = local")
                 if not await self.poll_setup(node, session):
                     return False
             return await self.has_tables(session)
