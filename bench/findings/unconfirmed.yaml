@@ -87,8 +87,3 @@
 - system: NATS 2.14.0
   failure: A work queue never delivered two acknowledged messages, after delays between its servers.
   notes: The messages were sent with `atomic-batch`, and read with `consumer-priority-group`.
-- system: PostgreSQL 15.18
-  failure: The server exited about four seconds after a brief full disk had been healed.
-  notes: >-
-    Its recovery had failed during the fault, and it waited 5 s before it killed its children.
-    Weaklink excuses only an exit before the heal, so this is probably a false failure.

@@ -54,7 +54,7 @@ class DiskTrouble(StrEnum):
 
     NONE = ""
     FULL = "full"  # The disk rejected a write, and is still full.
-    FAILING = "failing"  # A call failed, and the fault is active or the error recent.
+    FAILING = "failing"  # A call failed, and the I/O error is active or the failure recent.
 
 
 class PeerFacts(Struct, frozen=True, kw_only=True):

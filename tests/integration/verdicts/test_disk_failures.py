@@ -39,8 +39,8 @@ def wait_for_heal():
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
-        fd = os.open(self.path[1:], os.O_WRONLY | os.O_CREAT)
         try:
+            fd = os.open(self.path[1:], os.O_WRONLY | os.O_CREAT)
             os.write(fd, b"added")
             os.fsync(fd)
         except OSError:
@@ -173,6 +173,17 @@ def test_server_that_retries_a_failed_sync_loses_writes(crash: dict[str, Any]) -
 def test_other_exits_are_not_excused(options: dict[str, Any], code: dict[str, str]) -> None:
     result = run_server(IO_ERROR | options, **code, time_limit="14s")
     assert list_problems(result)["node-crashes"] == "invalid"
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("delay_s", "is_allowed"), [(4, True), (13, False)])
+def test_server_may_stop_only_shortly_after_a_full_disk_is_healed(
+    delay_s: int, is_allowed: bool
+) -> None:
+    full_disk = IO_ERROR | {"fault": "fill-disk"}
+    result = run_server(full_disk, on_error=f"time.sleep({delay_s}); os._exit(1)", time_limit="16s")
+    assert list_problems(result).get("node-crashes") == (None if is_allowed else "invalid")
+    assert (result.exit_code == 0) == has_note(result, NoteCode.IO_ERROR_EXIT) == is_allowed
 
 
 @pytest.mark.real

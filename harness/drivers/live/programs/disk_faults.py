@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Awaitable, Callable
 
 from weaklink.harness.base.durations import SECOND
@@ -20,7 +22,7 @@ from weaklink.nemesis.actions import (
 )
 from weaklink.nemesis.runtime.actions import NodeFaults
 
-# How long a node may take to exit after an I/O error, if the fault has been healed meanwhile.
+# How long a node may take to exit after an I/O error or a full disk that has been healed since.
 IO_ERROR_GRACE_PERIOD = 10 * SECOND
 
 
@@ -47,17 +49,23 @@ class ProgramDiskFaults:
         self._sync_logs = sync_logs
         # By node with an active `io-error` fault: whether the heal has to restart it.
         self._awaits_heal: dict[NodeId, bool] = {}
+        # By node and start: when the full disk that had rejected a write was healed.
+        self._freed_at_s: dict[tuple[NodeId, int], float] = {}
 
     async def find_trouble(self, member: ClusterMember) -> DiskTrouble:
         """Return the disk fault that has reached a node's latest process.
 
         A full disk must have rejected a write, and must still be full. An I/O error must have
-        reached this very process, and its fault must be active, or the error recent.
+        reached this very process, and its fault must be active, or the error recent. A write that
+        was rejected just before the heal counts as such an error.
         """
         active = self._node_faults.active
         if (member.name, DISK_FULL) in active:
             if await self._disks.has_rejected_write(member) or member.write_rejected:
                 return DiskTrouble.FULL
+        freed_at_s = self._freed_at_s.get((member.name, member.start_count), -math.inf)
+        if time.monotonic() - freed_at_s < IO_ERROR_GRACE_PERIOD / SECOND:
+            return DiskTrouble.FAILING
         time_since_error = await self._disks.measure_time_since_error(member)
         if time_since_error is None:
             return DiskTrouble.NONE
@@ -80,7 +88,10 @@ class ProgramDiskFaults:
         """Slow down, fill or heal a node's disk."""
         if isinstance(action, HealDisk) and action.fault == DISK_FAILING:
             return await self._heal_io_errors(member)
-        return await self._disks.apply_fault(member, action, self._node_faults)
+        result = await self._disks.apply_fault(member, action, self._node_faults)
+        if result.evidence.get("refused") and not result.evidence.get("ended"):
+            self._freed_at_s[member.name, member.start_count] = time.monotonic()
+        return result
 
     async def start_io_errors(self, member: ClusterMember, action: FailDiskCalls) -> ActionResult:
         """Make some of a node's writes or syncs fail."""
