@@ -218,6 +218,21 @@ def test_counter_runs_on_postgres(tmp_path: Path) -> None:
     assert "counter" in result.results
 
 
+@pytest.mark.needs("system: postgres")
+def test_tables_survive_an_early_crash_without_synchronous_commit(tmp_path: Path) -> None:
+    crash = ComponentSpec("lose-unsynced", {"targets": "all", "at": "1ms", "duration": "100ms"})
+    plan = make_plan(
+        "postgres",
+        ComponentSpec("set", {"max_loss_age": "30s"}),
+        crash,
+        nodes=1,
+        system_options={"settings": {"synchronous_commit": "off", "wal_writer_delay": "10s"}},
+        thresholds=Thresholds(min_ok_ops_during_faults=0),
+    )
+    result = run_until_conclusive(plan, tmp_path)
+    assert verdicts_by_check(result) == dict.fromkeys(result.results, "valid"), result.results
+
+
 @pytest.mark.slow
 @pytest.mark.needs("system: rabbitmq")
 def test_rabbitmq_quorum_queue_loses_nothing_under_partition(
