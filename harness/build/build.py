@@ -154,9 +154,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
     # 3. The checkers give the verdicts on the history.
     checkers = assembler.checker_builder(built, reports_state=built.system.reports_state).build()
-    workload = built.workload
-    needs_final_reads = not (workload.supports_op_list or workload.judges_checkpoints)
-    episode_checks = () if needs_final_reads else workload.checkers
+    episode_checks = () if built.workload.needs_final_reads else built.workload.checkers
 
     return RunnableTest(
         driver,

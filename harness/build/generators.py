@@ -270,12 +270,17 @@ class GeneratorBuilder:
         """Return how long the workload's last updates may still spread before the final reads.
 
         The last episode has shown that the system has recovered. The time of a service check that
-        leaves the workload's data alone therefore counts towards the default delay.
+        leaves the workload's data alone therefore counts towards the default delay. A live run
+        needs none if its checkers judge a read at any time.
         """
         plan = self._plan
         if not plan.has_episodes or plan.recovery_time is not None:
             return plan.final_read_delay
-        if check is None or not check.overwrites_values or self._report.failure:
+        if check is None or self._report.failure:
+            return plan.final_read_delay
+        if self._runs_processes and not self._built.workload.needs_final_reads:
+            return 0
+        if not check.overwrites_values:
             return plan.final_read_delay
         quiet_time = self._runner.now - max(check_start, check.last_failure)
         return max(0, plan.final_read_delay - quiet_time)

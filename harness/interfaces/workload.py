@@ -130,6 +130,11 @@ class Workload(Struct, frozen=True):
     valueless_variant: Workload | None = None
     rounds: Any = None  # workloads.same_state.rounds.StateRounds or None
 
+    @property
+    def needs_final_reads(self) -> bool:
+        """Whether the checkers can judge a history only after the system has come to rest."""
+        return not (self.supports_op_list or self.judges_checkpoints)
+
     def for_system(
         self, supports: frozenset[str], with_value: frozenset[str] = frozenset()
     ) -> Workload:

@@ -39,6 +39,7 @@ from weaklink.harness.search.campaign_gaps import (
 )
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
+from weaklink.harness.search.crash_runs import MAX_CRASH_RUN_LENGTH, SEED_OFFSET, CrashRuns
 from weaklink.harness.search.event_tracker import EventTracker
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.fuzz_support import get_fuzz_support
@@ -53,7 +54,7 @@ from weaklink.harness.search.random_plans import (
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.features import list_used_features
 from weaklink.harness.search.random_plans.live_plans import limit_episodes
-from weaklink.harness.search.random_plans.run_size import LiveRunLength
+from weaklink.harness.search.random_plans.run_size import SHORTEST_LIVE_RUN, LiveRunLength
 from weaklink.harness.search.random_plans.run_traits import TrafficSource
 from weaklink.harness.search.search_space import (
     describe_search_space,
@@ -66,6 +67,7 @@ from weaklink.harness.search.standard_tests import StandardTests
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
+MIN_TIME_PER_RUN = 2 * SHORTEST_LIVE_RUN  # With the start and the end of its cluster.
 # The errors with which a program may react to settings that it cannot use.
 _REFUSAL_CODES = frozenset(
     {
@@ -122,6 +124,10 @@ class _FuzzSource(CaseSource[CampaignResult]):
         required_seeds = self._select_required_seeds() if self._is_search else {}
         self._not_run = set(required_seeds)
         self._standard_tests = StandardTests(self.plans, required_seeds)
+        self._crash_runs = CrashRuns(
+            self.plans if self._is_search else (),
+            options.executor.select_shard(count(self._first_seed + SEED_OFFSET)),
+        )
         self._has_default_time = options.has_default_time
         self._started_plans: set[str] = set()
         self._evidence = CampaignEvidence()
@@ -155,10 +161,19 @@ class _FuzzSource(CaseSource[CampaignResult]):
         description = f"generated from {pluralize(len(plans), 'plan')}"
         yield CampaignStarted(description, self._first_seed, bool(standard_tests))
         self._record_traffic()
-        other_seeds = (seed for seed in self._seeds if seed not in standard_tests)
-        yield chain(
-            map(self._plan_standard_test, standard_tests.values()), map(self._plan_run, other_seeds)
-        )
+        yield chain(map(self._plan_standard_test, standard_tests.values()), self._plan_runs())
+
+    def _plan_runs(self) -> Iterator[PlannedRun]:
+        seeds = (seed for seed in self._seeds if seed not in self._standard_tests.plans)
+        while True:
+            crash_seed = self._crash_runs.take_seed_if_due() if self._has_spare_time() else None
+            run = self._plan_run(next(seeds) if crash_seed is None else crash_seed)
+            self._crash_runs.add_planned(run.plan)
+            yield run
+
+    def _has_spare_time(self) -> bool:
+        """Return whether another run would leave time for the base plans that have not run yet."""
+        return self._unspent_time > (len(self._not_run) + 1) * MIN_TIME_PER_RUN or not self._not_run
 
     def _record_traffic(self) -> None:
         for kind in dict.fromkeys(plan.kind for plan in self.plans):
@@ -177,21 +192,24 @@ class _FuzzSource(CaseSource[CampaignResult]):
     def _plan_run(self, seed: int) -> PlannedRun:
         base = self.plans[choose_base_index(self.plans, seed)]
         experience = self._experience[base.system.name]
-        is_first_run = self._is_search and base.name not in self._started_plans
-        self._started_plans.add(base.name)
+        only_crashes = seed in self._crash_runs.seeds_used
+        is_first_run = self._is_search and not only_crashes and base.name not in self._started_plans
+        if is_first_run:
+            self._started_plans.add(base.name)
         plan = generate_plan(
             self.plans,
             seed,
             self._traffic,
             experience,
-            self._choose_run_length(experience),
+            self._choose_run_length(experience, only_crashes=only_crashes),
             is_first_run=is_first_run,
+            only_crashes=only_crashes,
         )
         # Of the declaration, only the tolerated faults matter to a run and to its saved plan.
         plan = replace(plan, fuzz=FuzzOptions(tolerated_faults=plan.fuzz.tolerated_faults))
         return PlannedRun(plan, scope=get_acceptance_scope(base))
 
-    def _choose_run_length(self, experience: Experience) -> LiveRunLength:
+    def _choose_run_length(self, experience: Experience, *, only_crashes: bool) -> LiveRunLength:
         """Return bounds that leave time for the base plans that have not run yet."""
         keys = {assignment.partition("=")[0] for assignment in self.overrides.set_options}
         if self.overrides.time_limit is not None or "time_limit" in keys:
@@ -200,7 +218,12 @@ class _FuzzSource(CaseSource[CampaignResult]):
         # A base plan needs two runs to use all spellings and tasks.
         bounds = bounds.prefer_runs(self._max_time, 2 * len(self.plans), experience.mean_overhead)
         run_count = max(1, len(self._not_run))
-        return bounds.fit_into(self._unspent_time, run_count, experience.mean_overhead)
+        time_left = round(self._unspent_time * (1 - self._crash_runs.share))
+        bounds = bounds.fit_into(time_left, run_count, experience.mean_overhead)
+        if only_crashes:
+            length = min(bounds.longest, MAX_CRASH_RUN_LENGTH)
+            return LiveRunLength(length, length)
+        return bounds
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         self._unspent_time -= round(result.duration_s * SECOND / self._jobs)
@@ -208,8 +231,9 @@ class _FuzzSource(CaseSource[CampaignResult]):
         result = _excuse_rejected_settings(plan, settings, result)
         if plan.path is None:  # Otherwise it is the saved plan of an earlier failure.
             base_index = choose_base_index(self.plans, plan.seed)
-            self._not_run.discard(base_index)
-            self._runs_by_plan[base_index] += 1
+            if plan.seed not in self._crash_runs.seeds_used:
+                self._not_run.discard(base_index)
+                self._runs_by_plan[base_index] += 1
             if plan.has_standard_test:
                 self._assess_standard_test(result)
             if not (plan.has_standard_test and result.exit_code == EXIT_UNKNOWN):  # It has a gap.

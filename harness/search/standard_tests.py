@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from weaklink.checker.proof.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.plan_loader import may_declare_guarantees
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
@@ -35,7 +36,7 @@ class StandardTests:
         self.plans: dict[int, Plan] = {}
         self._results: dict[int, RunResult] = {}
         covered = set()
-        for index in sorted(seeds, key=lambda index: -base_plans[index].nodes):
+        for index in sorted(seeds, key=lambda index: _rank(base_plans[index])):
             base = base_plans[index]
             seed = seeds[index]
             is_adapter = is_import_path(base.system.name)
@@ -58,6 +59,11 @@ class StandardTests:
                 message = f"the standard test of {plan.name} {text}"
                 gap = Gap(GapCode.STANDARD_TEST_INCOMPLETE, message, remedy)
                 yield from mark_accepted([gap], plan.accept_gaps)
+
+
+def _rank(base: Plan) -> tuple[int, bool]:
+    """Prefer many nodes, and then a workload whose episodes wait for no lease or quiet period."""
+    return -base.nodes, ResolvedPlan(base).workload.needs_final_reads
 
 
 def _describe_problem(result: RunResult | None) -> tuple[str, str] | None:

@@ -42,6 +42,7 @@ from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.live_plans import (
+    generate_crash_plan,
     generate_live_plan,
     generate_standard_test,
 )
@@ -114,17 +115,21 @@ def generate_plan(
     run_length: LiveRunLength = DEFAULT_LIVE_RUN_LENGTH,
     *,
     is_first_run: bool = False,
+    only_crashes: bool = False,
 ) -> Plan:
     """Return a random variation of one of the base `plans`, determined by the arguments.
 
     `traffic` has what applications were seen to do, by the name of the plan. `experience` is what
     earlier live runs showed about the system of the base plan for `seed`. `is_first_run` says
-    whether the search has not generated a plan from that base plan yet.
+    whether the search has not generated a plan from that base plan yet. `only_crashes` asks for one
+    of the `crash_runs` of a live search.
     """
     rng = Random(seed)
     base = plans[choose_base_index(plans, seed)]
     plan = _start_variation(base, seed)
     turn = _count_turns(plans, seed)
+    if only_crashes:
+        return generate_crash_plan(plan, base, plans, experience, run_length, rng)
     if is_paced_by_measurement(plan):
         return generate_live_plan(
             plan, base, plans, turn, experience, run_length, rng, is_first_run=is_first_run

@@ -23,6 +23,7 @@ from weaklink.harness.build.workload_builder import build_plan_workload
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.guarantees import SettingRange
 from weaklink.harness.interfaces.system import StateMachineSystem, is_import_path
 from weaklink.harness.plan.kind import STANDARD_KIND
 from weaklink.harness.plan.schema import (
@@ -160,15 +161,21 @@ def _rotate_cluster_size(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
     return try_changes(current, nodes=size)
 
 
-def _rotate_safe_settings(
-    current: ResolvedPlan, plans: Sequence[Plan], rng: Random
-) -> ResolvedPlan:
+def rotate_safe_settings(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
     """Give each declared setting the next of its values, which include the base plan's."""
     for name, declared in find_safe_settings(current).items():
         values = (None, *boundary_values.sample_safe_values(declared, rng))
         value = rotate_over_plans(name, values, current.plan.seed, len(plans))
         if value is not None:
             current = try_settings(current, {name: value})
+    return current
+
+
+def set_lowest_settings(current: ResolvedPlan) -> ResolvedPlan:
+    """Give each setting with a declared range its lowest value, such as the shortest timeout."""
+    for name, declared in find_safe_settings(current).items():
+        if isinstance(declared, SettingRange):
+            current = try_settings(current, {name: declared.min})
     return current
 
 
@@ -547,7 +554,7 @@ def _select_variations(base: ResolvedPlan) -> dict[ConfigVariation, float]:
         rotations.append(_rotate_cluster_size)
         replaced.append(_vary_node_count)
     if _has_declared_settings(base):
-        rotations.append(_rotate_safe_settings)
+        rotations.append(rotate_safe_settings)
         replaced += [_vary_thresholds, _vary_durations]
     has_custom_workload = base.plan.kind != STANDARD_KIND or is_import_path(base.plan.workload.name)
     if not base.plan.driver.is_simulated and not has_custom_workload:

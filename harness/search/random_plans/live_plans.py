@@ -6,7 +6,7 @@ A search has too few runs to rely on chance, so the kinds of run take turns.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
 from random import Random
@@ -30,6 +30,8 @@ from weaklink.harness.search.random_plans import live_episodes as episodes
 from weaklink.harness.search.random_plans.cluster_config import (
     list_cluster_sizes,
     randomize_config,
+    rotate_safe_settings,
+    set_lowest_settings,
     set_safe_thresholds,
     try_changes,
 )
@@ -59,6 +61,7 @@ from weaklink.nemesis.scenarios.single_faults import (
     crash_at_file_operations,
 )
 from weaklink.nemesis.scenarios.timeline import Timeline
+from weaklink.nemesis.scenarios.tolerated_faults import find_tolerated_faults
 
 MAX_STANDARD_TIME_LIMIT = 20 * SECOND  # A longer time limit would only repeat the standard test.
 WATCHFUL_PROBABILITY = 0.25  # Of the mixed runs. Their extra clients stay with the faulty nodes.
@@ -68,7 +71,6 @@ class LiveRunKind(Enum):
     """What a live run concentrates on."""
 
     MIXED = auto()  # Episodes of every scenario.
-    CRASHES = auto()  # Only brief crashes in the smallest cluster, for the most recoveries.
     BUSY = auto()  # Many requests, and long stretches without a fault to interrupt them.
     CRASH_POINTS = auto()  # A crash at each new kind of file operation, also during a catch-up.
     TWO_GROUPS = auto()  # A fault in one shard or service, while many requests wait for another.
@@ -87,7 +89,6 @@ EPISODE_SHARES: dict[LiveRunKind, dict[episodes.EpisodeDraw, float]] = {
     LiveRunKind.TWO_GROUPS: {episodes.draw_two_groups: 0.9, episodes.draw_brief: 0.1},
 }
 CRASH_LOAD_FACTOR = 3  # Requests are in flight at each crash, and the controller keeps up.
-ONLY_KILLS_PROBABILITY = 0.5  # Without power failures, nodes recover from the plain, faster disk.
 CATCH_UP_SHARE = 0.8  # In a run with crash points. The rest is for brief episodes.
 
 
@@ -154,6 +155,46 @@ def generate_live_plan(
     return add_random_stalls(add_strict_directories(plan), base)
 
 
+def find_crash_cluster_size(base: Plan) -> int | None:
+    """Return the nodes of a `generate_crash_plan`, or None if a base plan does not suit one.
+
+    A node without peers restarts soonest, and nothing can restore what it has lost. Workloads that
+    need final reads, such as queues and locks, wait for their leases after each crash.
+    """
+    current = ResolvedPlan(base)
+    if not isinstance(current.system, ExternalSystem) or base.ops is not None:
+        return None
+    if current.workload.needs_final_reads:
+        return None
+    if find_tolerated_faults(current.system, ()).keys().isdisjoint(CRASHES):
+        return None
+    return min(list_cluster_sizes(current), default=base.nodes)
+
+
+def generate_crash_plan(
+    plan: Plan,
+    base: Plan,
+    plans: Sequence[Plan],
+    experience: Experience,
+    run_length: LiveRunLength,
+    rng: Random,
+) -> Plan:
+    """Return a variation of `plan` that has only brief crashes, and tasks, in a small cluster."""
+    turn = plan.seed
+    current = ResolvedPlan(replace(plan, time_limit=run_length.choose(experience)))
+    current = try_changes(add_spellings(current, turn), nodes=find_crash_cluster_size(base))
+    current = raise_load(set_lowest_settings(current), CRASH_LOAD_FACTOR)
+    current = rotate_safe_settings(current, plans, rng)
+
+    cluster = draw_cluster(current, base, experience, turn, rng)
+    crashes = cluster.traits.kinds.intersection(CRASHES)
+    if KILL.name in crashes and rotate((True, False), len(plans) + turn, "only kills"):
+        crashes = frozenset({KILL.name})  # The nodes then recover from the plain, faster disk.
+    draw = partial(episodes.draw_crash, crashes) if crashes else episodes.draw_brief
+    plan = _fill_with_episodes(current, cluster, {draw: 1}, rng)
+    return add_random_stalls(add_strict_directories(plan), base)
+
+
 def limit_episodes(plan: Plan, deadline: Nanos) -> Plan:
     """Return a plan that starts no episode after `deadline`, unless it must replay exactly."""
     return replace(plan, episode_deadline=deadline) if plan.driver is DriverMode.LIVE else plan
@@ -177,9 +218,9 @@ def _choose_kind(
     if base.ops is not None or (is_base_turn and base.nemesis):
         return LiveRunKind.BASE_FAULTS
     system = current.system
-    kinds = [*[LiveRunKind.MIXED] * 3, LiveRunKind.BUSY]
+    kinds = [*[LiveRunKind.MIXED] * 4, LiveRunKind.BUSY]
     if isinstance(system, ExternalSystem):
-        kinds += [LiveRunKind.CRASH_POINTS] * 2 + [LiveRunKind.CRASHES] * 3
+        kinds += [LiveRunKind.CRASH_POINTS] * 2
     if len(system.capabilities.shard_services) > 1:
         kinds += [LiveRunKind.TWO_GROUPS] * len(kinds)
     elif len(system.services) > 1:
@@ -194,11 +235,6 @@ def _adapt_config(current: ResolvedPlan, kind: LiveRunKind, rng: Random) -> Reso
     match kind:
         case LiveRunKind.BUSY:
             return raise_load(current)
-        case LiveRunKind.CRASHES:
-            # A node without peers restarts soonest, and nothing can restore what it has lost.
-            smallest = min(list_cluster_sizes(current), default=current.plan.nodes)
-            current = set_safe_thresholds(try_changes(current, nodes=smallest), rng)
-            return raise_load(current, CRASH_LOAD_FACTOR)
         case LiveRunKind.TWO_GROUPS:
             return raise_concurrency(current)
         case LiveRunKind.CRASH_POINTS:
@@ -221,22 +257,19 @@ def _add_episodes(
     cluster = draw_cluster(current, base, experience, turn, rng).with_half_of_the_faults(turn)
     if kind is LiveRunKind.CRASH_POINTS:
         cluster, shares = _aim_at_crash_points(cluster, rng)
-    elif kind is LiveRunKind.CRASHES:
-        shares = _share_among_crashes(cluster, rng)
     else:
         shares = EPISODE_SHARES[kind]
+    return _fill_with_episodes(current, cluster, shares, rng)
+
+
+def _fill_with_episodes(
+    current: ResolvedPlan,
+    cluster: LiveCluster,
+    shares: Mapping[episodes.EpisodeDraw, float],
+    rng: Random,
+) -> Plan:
     faults = episodes.fill_run(cluster, shares, current.plan.seed, rng)
     return limit_episodes(_add_usable_faults(current, list(faults)), current.plan.time_limit)
-
-
-def _share_among_crashes(cluster: LiveCluster, rng: Random) -> dict[episodes.EpisodeDraw, float]:
-    """Return the episodes of a run whose only faults are crashes, if the system tolerates any."""
-    crashes = cluster.traits.kinds.intersection(CRASHES)
-    if not crashes:
-        return EPISODE_SHARES[LiveRunKind.MIXED]
-    if KILL.name in crashes and rng.random() < ONLY_KILLS_PROBABILITY:
-        crashes = frozenset({KILL.name})
-    return {partial(episodes.draw_crash, crashes): 1}
 
 
 def _aim_at_crash_points(

@@ -15,6 +15,7 @@ from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee
@@ -74,6 +75,7 @@ def test_simulations_and_listed_operations_have_no_standard_test(keys: dict[str,
 def test_guarantees_of_a_database_share_one_standard_test_with_replicas() -> None:
     (plan,) = list_standard_tests("redis")
     assert plan.nodes > 1
+    assert not ResolvedPlan(plan).workload.needs_final_reads
 
 
 @weaklink.plugin

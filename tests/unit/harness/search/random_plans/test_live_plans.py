@@ -155,16 +155,18 @@ def test_search_draws_every_scenario() -> None:
 
 
 @pytest.mark.slow
-def test_a_third_of_the_runs_only_crash_the_smallest_cluster() -> None:
-    plans = generate("etcd", 9, FAST, fuzz={"excluded_faults": {"corrupt-file": "Slow."}})
-    crashes = {f"brief-{kind}" for kind in CRASHES}
-    sizes = [plan.nodes for plan in plans if set(list_scenarios(plan)) <= crashes]
-    assert sizes == [1, 1, 1]
+def test_crash_runs_have_every_kind_of_crash_in_the_smallest_cluster() -> None:
+    base = load_plan({"system": "etcd", "workload": "register", "driver": "live"})
+    plans = [generate_plan([base], seed, experience=FAST, only_crashes=True) for seed in range(4)]
+    assert {plan.nodes for plan in plans} == {1}
+    scenarios = [set(list_scenarios(plan)) for plan in plans]
+    assert set().union(*scenarios) == {f"brief-{kind}" for kind in CRASHES}
+    assert scenarios.count({"brief-kill"}) == 2
 
 
 @pytest.mark.slow
 def test_crash_points_have_a_node_that_catches_up_from_its_peers() -> None:
-    plans = generate("etcd", 27, FAST, fuzz={"excluded_faults": {"corrupt-file": "Slow."}})
+    plans = generate("etcd", 21, FAST, fuzz={"excluded_faults": {"corrupt-file": "Slow."}})
     sizes = [plan.nodes for plan in plans if "lead-after-bulk-load" in list_scenarios(plan)]
     assert len(sizes) == 6
     assert min(sizes) > 1
@@ -177,7 +179,7 @@ def test_crash_points_have_a_node_that_catches_up_from_its_peers() -> None:
 )
 def test_crash_points_are_armed_in_every_episode_of_their_run(system: Any, nodes: int) -> None:
     armed_runs = 0
-    for plan in generate(system, 9, FAST, nodes=nodes):
+    for plan in generate(system, 7, FAST, nodes=nodes):
         armed = [
             fault.options["episode"]
             for fault in plan.nemesis
@@ -277,7 +279,7 @@ def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
         assert list_scenarios(plan) == ["damage-files"]
         assert plan.nemesis[-2].name == "corrupt-file"
         assert parse_duration(plan.nemesis[-1].options["trigger_delay"]) >= 35 * SECOND
-    assert [seed < 14 for seed in damage_seeds] == [True] * 6 + [False] * 2
+    assert [seed < 14 for seed in damage_seeds] == [True] * 6 + [False]
 
 
 @pytest.mark.slow
