@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -11,7 +11,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.plan_times import MIN_TIME_LIMIT, floor_to_ms
-from weaklink.nemesis.episodes.visits import group_episodes
+from weaklink.nemesis.catalog import NodeEffect, get_fault_type
 from weaklink.nemesis.recorded.episodes import (
     RecordedEpisode,
     find_episode_at,
@@ -23,33 +23,51 @@ EXCERPT_ROUNDS = 3
 
 
 def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
-    """Yield plans with only the failing episode, and then with more and more of those before it.
+    """Yield plans with only the episodes that are suspected of the failure, and then with more.
 
     Each gets the time for several repetitions, within the plan's time limit.
     """
     recorded = find_episodes(run.history)
     if not recorded:
         return
-    time = run.failure_time or run.history.end_time
-    failing = find_episode_at(recorded, time) or recorded[-1]
-    episodes = group_episodes(run.plan.nemesis)
-    names = [name for name, _ in episodes]
-    last = names.index(failing.header.name)
-    spans = [(last, last), (max(0, last - 1), last), (0, last)]
-    evidence = [run.history.calls[index] for index in run.counterexample]
-    if origin := find_origin(recorded, time, evidence):
-        first = names.index(origin.header.name)
-        spans.insert(0, (first, first))
-    for first, last in dict.fromkeys(spans):
-        entries = [index for _, indexes in episodes[first : last + 1] for index in indexes]
-        if len(entries) < len(run.plan.nemesis):
-            excerpt = _with_faults(run.plan, [run.plan.nemesis[index] for index in entries])
-            length = _measure_one_round(recorded, names[first : last + 1])
+    for names in dict.fromkeys(_list_suspects(run, recorded)):
+        faults = [fault for fault in run.plan.nemesis if fault.options["episode"] in names]
+        if len(faults) < len(run.plan.nemesis):
+            length = _measure_one_round(recorded, names)
             time_limit = max(MIN_TIME_LIMIT, floor_to_ms(EXCERPT_ROUNDS * length))
+            excerpt = _with_faults(run.plan, faults)
             yield replace(excerpt, time_limit=min(excerpt.time_limit, time_limit))
 
 
-def _measure_one_round(recorded: Sequence[RecordedEpisode], names: Sequence[str]) -> Nanos:
+def _list_suspects(run: FailingRun, recorded: Sequence[RecordedEpisode]) -> list[frozenset[str]]:
+    """Return sets of episodes that may suffice for the failure, the most promising first.
+
+    The damage was done between the evidence for an anomaly and the read that showed it. The first
+    crash in that period is its most likely cause.
+    """
+    time = run.failure_time or run.history.end_time
+    failing = find_episode_at(recorded, time) or recorded[-1]
+    evidence = [run.history.calls[index] for index in run.counterexample]
+    origin = find_origin(recorded, time, evidence) or failing
+    names = [episode.header.name for episode in recorded[: recorded.index(failing) + 1]]
+    period = names[recorded.index(origin) :]
+    crashes = find_crash_episodes(run.plan)
+    earlier = names[: names.index(origin.header.name)]
+    cause = next((name for name in period if name in crashes), period[0])
+    suspects = [[cause], period, period[-1:], earlier[-1:] + period, earlier + period]
+    return list(map(frozenset, suspects))
+
+
+def find_crash_episodes(plan: Plan) -> set[str]:
+    """Return the names of the episodes that stop a node."""
+    return {
+        fault.options["episode"]
+        for fault in plan.nemesis
+        if get_fault_type(fault.name, fault.options).node_effect is NodeEffect.DOWN
+    }
+
+
+def _measure_one_round(recorded: Sequence[RecordedEpisode], names: Collection[str]) -> Nanos:
     """Return how long the visits of some episodes took, before they began to repeat."""
     return sum(
         episode.end - episode.start

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.json import decode
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
 from weaklink.harness.base.text import pluralize
@@ -64,12 +64,19 @@ from weaklink.harness.search.shrink.frequency import (
     find_frequent_plan,
     measure_rate,
 )
+from weaklink.harness.search.shrink.live_episodes import fit_time_limit
 from weaklink.harness.search.shrink.repetition import list_variants
 from weaklink.harness.search.shrink.schedule_choices import shrink_schedule_choices
 from weaklink.harness.search.shrink.shrinker import describe_removals, prepare_plan, shrink_run
-from weaklink.harness.search.shrink.trials import GuestTrialRunner, TrialRunner, locate_failure
+from weaklink.harness.search.shrink.trials import (
+    EpisodeTrialRunner,
+    GuestTrialRunner,
+    TrialRunner,
+    locate_failure,
+)
 from weaklink.harness.search.target_failure import select_target_failure
 from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
+from weaklink.nemesis.episodes.visits import group_episodes
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S = 10.0
@@ -80,6 +87,7 @@ CONFIRMATION_RUNS = 5  # The attempts that a shrunk live plan gets to fail, if t
 # is for confirming and measuring the result.
 SIZE_PHASE_END = 0.55
 FREQUENCY_PHASE_END = 0.8
+LIVE_EPISODES_PHASE_END = 0.6  # Those only need a time limit, and their runs are costly to measure.
 # The fraction of the first search that is reserved for the schedule of simulated programs.
 SCHEDULE_TIME_FRACTION = 0.4
 # The elapsed time that shrinking may take on a busy machine, as a multiple of its CPU time limit.
@@ -230,8 +238,7 @@ class _ShrinkSession:
         self._smallest_run = self._original
 
         run_duration_s = self._stored.results.get("duration_s", 0.0)
-        runner_class = GuestTrialRunner if plan.driver is DriverMode.VM else TrialRunner
-        self._trials = runner_class(
+        self._trials = _choose_trial_runner(plan)(
             self._signature,
             self._original,
             saved_expect=plan.expect,
@@ -264,6 +271,15 @@ class _ShrinkSession:
     def find_frequent_plan(self, smallest: Plan) -> Plan:
         """Return a plan that fails with most seeds, or else `smallest`."""
         original = replace(self._original, plan=prepare_plan(self._original))
+        if _has_live_episodes(smallest):
+            is_narrowed = self._smallest_run is not self._original
+            if not is_narrowed and _count_episodes(smallest) > 1:
+                return smallest
+            return fit_time_limit(
+                self._smallest_run if is_narrowed else original,
+                self._trials.run_once,
+                lambda: self._fraction_spent() < LIVE_EPISODES_PHASE_END,
+            )
         variants = [
             replace(plan, expect=self._plan.expect)  # A guest's run depends on the whole text.
             for plan in list_variants(original, self._smallest_run)
@@ -345,6 +361,7 @@ class _ShrinkSession:
             results_dir=self._results_dir,
             command=command,
             accepted_failures=self._trials.accepted_failures,
+            checks_episodes=not self._trials.accepted_failures,
         )
         execute = partial(run_catching_errors, options=options)
         attempts_left = 1 if plan.driver.is_deterministic else CONFIRMATION_RUNS
@@ -398,10 +415,30 @@ class _ShrinkSession:
                 link_shrunk_run(directory, note)
 
 
+def _has_live_episodes(plan: Plan) -> bool:
+    return plan.has_episodes and plan.driver is DriverMode.LIVE
+
+
+def _count_episodes(plan: Plan) -> int:
+    return len(group_episodes(plan.nemesis))
+
+
+def _choose_trial_runner(plan: Plan) -> type[TrialRunner]:
+    if plan.driver is DriverMode.VM:
+        return GuestTrialRunner
+    return EpisodeTrialRunner if _has_live_episodes(plan) else TrialRunner
+
+
 def _describe_reduction(
     original: FailingRun, shrunk_plan: Plan, fault_count: int, op_count: int, run_count: int
 ) -> str:
     runs = pluralize(run_count, "run")
+    if _has_live_episodes(shrunk_plan):
+        return (
+            f"from {pluralize(_count_episodes(original.plan), 'episode')} to "
+            f"{_count_episodes(shrunk_plan)}, repeated for up to "
+            f"{format_duration(shrunk_plan.time_limit)}, in {runs}"
+        )
     has_same_size = (fault_count, op_count) == (original.fault_count, original.op_count)
     if has_same_size and shrunk_plan.driver_options.get("schedule_choices") is None:
         return f"no smaller failing plan was found in {runs}"

@@ -49,6 +49,7 @@ from weaklink.harness.search.shrink.episodes import (
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.explicit_ops import MAX_SCHEDULED_OPS, make_ops_explicit
 from weaklink.harness.search.shrink.failing_run import FailingRun, Reproducer, ShrinkPass
+from weaklink.harness.search.shrink.live_episodes import narrow_episodes
 from weaklink.harness.search.shrink.live_excerpts import (
     list_damage_excerpts,
     list_excerpts,
@@ -191,8 +192,13 @@ def _shrink_episodes(
 ) -> FailingRun:
     """Narrow a run down to a few episodes. If their faults also fail on timers, shrink those."""
     plan = prepare_plan(original)
-    shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
-    shrinker.try_plans(*list_episode_excerpts(shrinker.best))
+    start = replace(original, plan=plan)
+    if not plan.driver.is_deterministic:
+        narrowed = narrow_episodes(start, reproduce, lambda: budget_used() < 1)
+        return original if narrowed is start else narrowed
+    shrinker = _Shrinker(start, reproduce, budget_used)
+    while shrinker.try_plans(*list_episode_excerpts(shrinker.best)) and budget_used() < 1:
+        pass  # Each failure names new suspects.
     best = original if shrinker.best.plan is plan else shrinker.best
     if best.plan.driver.is_simulated and budget_used() < 1:
         if timed := reproduce(_simplify_metadata(replace_episodes_with_timers(best))):

@@ -190,6 +190,7 @@ class TrialRunner:
                         retention=Retention.NONE,
                         findings_only=True,
                         accepted_failures=self.accepted_failures,
+                        checks_episodes=not self.accepted_failures,
                         on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )
@@ -214,6 +215,16 @@ class TrialRunner:
         return self._signature in list_unexpected_signatures(
             outcome.results, self._original.plan.expect
         )
+
+
+class EpisodeTrialRunner(TrialRunner):
+    """The shrinker's test function for live episodes, whose candidates get ever fewer of them."""
+
+    def __call__(self, plan: Plan) -> FailingRun | None:
+        """Run a candidate once, and keep it as the best if it fails."""
+        run = self.run_once(plan)
+        self.best = run or self.best
+        return run
 
 
 class GuestTrialRunner(TrialRunner):
