@@ -219,6 +219,29 @@ def save_failures(
         log_warning(f"cannot save the failure database: {error}")
 
 
+def save_shrunk_example(run_dir: Path, shrunk: ShrinkResult) -> None:
+    """Let later searches retry the shrunk plan of a run, if they know its failure.
+
+    If the database cannot be written, log a warning.
+    """
+    results_dir = find_results_directory(run_dir)
+    program_names = find_program_names([shrunk.plan])
+    signature = shrunk.outcome.signature
+    try:
+        if signature not in failure_db.load_failures(results_dir, program_names):
+            return
+        failed_runs = FailedRuns(
+            shrunk.plan, [shrunk.outcome], shrunk, scope=find_run_scope(run_dir)
+        )
+        with failure_db.edit_failures(results_dir, program_names) as records:
+            record = records[signature]
+            record.examples = _updated_examples(
+                failed_runs, record.examples, results_dir, is_resolved=False
+            )
+    except (OSError, UserError) as error:
+        log_warning(f"cannot save the failure database: {error}")
+
+
 def _updated_record(
     failed_runs: FailedRuns, previous: FailureRecord | None, results_dir: Path, *, is_resolved: bool
 ) -> FailureRecord:
@@ -283,7 +306,7 @@ def _updated_examples(
     others = [
         other
         for other in examples
-        if other is not retried and (results_dir / other.plan).parent != path.parent
+        if other is not retried and Path(other.plan).parent != Path(relative_path).parent
     ]
     if shrink_result:  # A shrunk plan is retried first.
         return [new_example, *others][:MAX_EXAMPLES]

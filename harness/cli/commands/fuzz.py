@@ -24,7 +24,7 @@ from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.plan.lookup import name_plan_file
 from weaklink.harness.results.repro_command import executable_name, format_accept_command
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.results.triage import NOT_RUN, TriageReport
+from weaklink.harness.results.triage import NOT_RUN, TriageReport, format_day_and_time
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
@@ -239,6 +239,12 @@ def _format_failure_groups(
                 "Reproduce": group.reproduce,
             }
         heading = f"{group.state}: {group.summary}"
+        if latest.runs and not failed_runs:  # An earlier command of this session has seen it.
+            heading = f"not seen in this search: {group.summary}"
+            fields["History"] = (
+                f"Seen in {pluralize(group.runs, 'earlier run')}, "
+                f"last on {format_day_and_time(group.last_seen)}."
+            )
         paragraphs = occurred if failed_runs else others
         paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
     return occurred, others

@@ -12,6 +12,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.results.lookup import find_run_directory
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
+from weaklink.harness.search.failures import save_shrunk_example
 from weaklink.harness.search.shrink.saved_run import (
     NoSmallerPlan,
     ShrinkOutcome,
@@ -48,7 +49,10 @@ def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
         if shrunk.rate:
             echo(f"with other seeds, it fails in {shrunk.rate}")
         echo("to try more candidates and seeds, increase --max-time")
-    elif is_quiet() and outcome.exit_code == EXIT_OK:  # The summary would be omitted.
+        return outcome.exit_code
+
+    save_shrunk_example(run_dir, shrunk)
+    if is_quiet() and outcome.exit_code == EXIT_OK:  # The summary would be omitted.
         echo(shrunk.summary)
     else:
         summary.print_run_summary(shrunk.outcome, shrunk.plan, {"Shrunk": shrunk.summary})

@@ -81,6 +81,30 @@ def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
     assert "\nresolved: " in capsys.readouterr().out
 
 
+def test_plan_that_the_user_has_shrunk_replaces_the_example() -> None:
+    assert main(["chaos", "split.yaml", "--max-time", "1ms", "--fail-fast"]) == 1
+    run_dir = Path("results/latest").resolve()
+    assert main(["shrink", "latest", "--max-time", "3s"]) == 1
+    (failure,) = load_known_failures().values()
+    (example,) = failure["examples"]
+    assert (Path("results") / example["plan"]).resolve() == run_dir / "shrunk.yaml"
+    assert Path(example["base_file"]).name == "split.yaml" and failure["count"] == 1
+
+
+def test_failure_of_an_earlier_command_does_not_look_like_a_recurrence(
+    capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("WEAKLINK_SESSION", "one")
+    assert main(["chaos", "split.yaml", "--max-time", "1ms", "--fail-fast"]) == 1
+    assert "not seen" not in capsys.readouterr().out
+    (failure,) = load_known_failures().values()
+    for path in (Path("split.yaml"), Path("results") / failure["examples"][0]["plan"]):
+        path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
+    assert main(["chaos", "split.yaml", "--max-time", "1ms"]) == 0
+    out = capsys.readouterr().out
+    assert "not seen in this search: " in out and "Seen in 1 earlier run, last on" in out
+
+
 def test_passing_runs_are_counted_but_leave_no_directory(capsys: Output) -> None:
     assert main(["chaos", "good.yaml", "split.yaml", "--max-time", "2s"]) == 1
     (session,) = load_triage(Path("results")).sessions
