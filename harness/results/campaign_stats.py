@@ -68,6 +68,9 @@ RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
 _OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
 _RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
 _REPLAYED_DIRECTORY = re.compile(rf" replay .*?([^/' ]+/{_RUN_DIRECTORY_PATTERN.pattern}[^/' ]*)")
+_REPEATED_DIRECTORY = re.compile(
+    rf" run .*?([^/' ]+/{_RUN_DIRECTORY_PATTERN.pattern}[^/' ]*)/(?:plan|shrunk)\.yaml"
+)
 
 
 class _SavedEvidence(Struct, frozen=True):
@@ -373,6 +376,16 @@ def find_replayed_directory(command: str) -> str:
     'stale/20270105T023000.000+0000'
     """
     match = _REPLAYED_DIRECTORY.search(command)
+    return match[1] if match else ""
+
+
+def find_repeated_directory(command: str) -> str:
+    """Return the directory whose plan or shrunk plan a command runs, like the above, or "".
+
+    >>> find_repeated_directory("weaklink run results/stale/20270105T023000.000+0000/shrunk.yaml")
+    'stale/20270105T023000.000+0000'
+    """
+    match = _REPEATED_DIRECTORY.search(command)
     return match[1] if match else ""
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
@@ -33,6 +35,9 @@ class FailureRate(Struct, frozen=True):
     def __post_init__(self) -> None:
         if self.failed > self.runs:
             raise ValueError("`failed` exceeds `runs`")
+
+    def __add__(self, other: FailureRate) -> FailureRate:
+        return FailureRate(self.failed + other.failed, self.runs + other.runs)
 
     def __str__(self) -> str:
         return f"{self.failed:,} of {pluralize(self.runs, 'run')}"
@@ -105,6 +110,47 @@ def count_earlier_runs(run_dir: Path) -> FailureRate:
         and campaign_stats.describe_configuration(other) == configuration
     ]
     return FailureRate(1, 1 + len(earlier_passes))
+
+
+def count_later_runs(plan_file: Path, scope_key: str, signature: str) -> FailureRate:
+    """Count the runs that `chaos` has made of a run's saved plan, with the programs that failed.
+
+    `scope_key` is what the campaigns' tallies call that file.
+    """
+    run = safe_read_json(plan_file.with_name(RESULTS_FILE), SavedRunSummary)
+    configuration = _describe_saved_plan(run)
+    saved_at = datetime.fromtimestamp(plan_file.stat().st_mtime).astimezone()
+    rate = FailureRate(0, 0)
+    for campaign in campaign_stats.load_tallies(find_results_directory(plan_file.parent)).values():
+        tally = campaign.plan_files.get(scope_key)
+        is_chaos = any(name.startswith("chaos") for name in campaign.campaigns)
+        if not (tally and is_chaos and campaign.started > saved_at):
+            continue
+        if tally.build.has_same_programs(run.build):
+            failed = sum(
+                counts.get(configuration, 0)
+                for name, counts in tally.failed.items()
+                if name.endswith(f": {signature}")  # It begins with the system.
+            )
+            rate += FailureRate(failed, max(failed, tally.decided.get(configuration, 0)))
+    return rate
+
+
+def find_repeated_run(run_dir: Path) -> Path | None:
+    """Return the run whose failure `run_dir` showed again with its unchanged plan, if any."""
+    run = safe_read_json(run_dir / RESULTS_FILE, SavedRunSummary)
+    name = campaign_stats.find_repeated_directory(run.reproduce)
+    original_dir = run_dir.parent.parent / name
+    if not (name and (original_dir / RESULTS_FILE).is_file()) or original_dir == run_dir:
+        return None
+    original = safe_read_json(original_dir / RESULTS_FILE, SavedRunSummary)
+    is_unchanged = campaign_stats.describe_configuration(run) == _describe_saved_plan(original)
+    return original_dir if is_unchanged and run.signature == original.signature else None
+
+
+def _describe_saved_plan(run: SavedRunSummary) -> str:
+    """Return the configuration of a run's saved plans, which already contain its overrides."""
+    return campaign_stats.describe_configuration(replace(run, reproduce=""))
 
 
 def _hash_file(path: Path) -> str:

@@ -30,9 +30,13 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.report.text.failure_report import SHRINK_SUMMARY_FILE, ShrinkSummary
 from weaklink.harness.results.failure_rate import (
+    RATE_FILE,
     FailureRate,
     count_earlier_runs,
+    count_later_runs,
+    find_repeated_run,
     load_measured_rate,
+    save_measured_rate,
 )
 from weaklink.harness.results.fix_tracker import track_across_builds
 from weaklink.harness.results.outcomes import Expectations, failure_signatures
@@ -171,8 +175,8 @@ def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
     require_readable_format(run_dir)
     plan = read_plan(run_dir / PLAN_FILE, overrides.to_list(), environ=UnexpandedEnviron())
     signature, expect = select_target_failure(run_dir, plan.expect)
-    measured = load_measured_rate(run_dir, str(signature))
-    plan_file, rate = measured or (run_dir / PLAN_FILE, count_earlier_runs(run_dir))
+    plan_file, rate = _load_rate(run_dir, signature)
+    rate += count_later_runs(plan_file, AcceptanceScope(plan_file).key, str(signature))
     return SavedFailure(
         run_dir,
         signature,
@@ -184,13 +188,21 @@ def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
     )
 
 
+def _load_rate(run_dir: Path, signature: FailureSignature) -> tuple[Path, FailureRate]:
+    measured = load_measured_rate(run_dir, str(signature))
+    return measured or (run_dir / PLAN_FILE, count_earlier_runs(run_dir))
+
+
 def _find_original_run(run_dir: Path) -> Path:
-    """Return the run that was shrunk to `run_dir`, or else `run_dir`."""
+    """Return the run that was shrunk to `run_dir`, or whose plan it repeated, or else `run_dir`."""
     with suppress(UserError):
         summary = safe_read_json(run_dir / SHRINK_SUMMARY_FILE, ShrinkSummary)
         original_dir = run_dir.parent / summary.original_run
         if summary.shrunk_run == run_dir.name and (original_dir / PLAN_FILE).is_file():
             return original_dir
+    with suppress(UserError):
+        if not (run_dir / RATE_FILE).exists():  # Otherwise it has been shrunk itself.
+            return find_repeated_run(run_dir) or run_dir
     return run_dir
 
 
@@ -262,6 +274,7 @@ class _PlanTrial(Struct):
     plan: Plan
     needed: int
     passed: int = 0
+    failed: int = 0
     inconclusive: int = 0
     in_progress: int = 0
 
@@ -334,15 +347,20 @@ class _VerifySource(CaseSource[VerifyResult]):
         trial.in_progress -= 1
         if result.exit_code == EXIT_OK:
             trial.passed += 1
+        elif self._shows_failure(result):
+            trial.failed += 1
         else:
             trial.inconclusive += 1
 
-    def _judge_run(self, result: RunResult) -> FixVerdict | None:
-        """Return the verdict with which a run ends the search, if it does."""
+    def _shows_failure(self, result: RunResult) -> bool:
         signature = self._failure.signature
         # Look at one check alone, because the failure may be accepted, or outranked by another.
         checks = {name: check for name, check in result.results.items() if name == signature.check}
-        if signature in failure_signatures(checks):
+        return signature in failure_signatures(checks)
+
+    def _judge_run(self, result: RunResult) -> FixVerdict | None:
+        """Return the verdict with which a run ends the search, if it does."""
+        if self._shows_failure(result):
             return FixVerdict.STILL_FAILING
         if result.exit_code == EXIT_FAILED and not result.accepted_reason:
             return FixVerdict.OTHER_FAILURE
@@ -364,10 +382,27 @@ class _VerifySource(CaseSource[VerifyResult]):
 
     def finish(self, campaign: CampaignResult) -> VerifyResult:
         has_passed = all(trial.passed >= trial.needed for trial in (self._measured, self._original))
+        build = campaign.runs[-1].build if campaign.runs else ProgramBuild()
+        is_unchanged = build.has_same_programs(self._failure.build)
+        # A fix may be in a file that the digest does not cover.
+        if is_unchanged and not (has_passed or self.overrides.set_options):
+            self._add_to_rate()
         return VerifyResult(
             verdict=self._verdict or (FixVerdict.FIXED if has_passed else FixVerdict.TOO_FEW_RUNS),
             progress=self._report_progress(),
             run_count=len(campaign.runs),
-            build=campaign.runs[-1].build if campaign.runs else ProgramBuild(),
+            build=build,
             deciding_run=self._deciding_run,
         )
+
+    def _add_to_rate(self) -> None:
+        """Record the runs with new seeds. Canceled ones count, because failing runs end sooner."""
+        trial = self._measured
+        if not (trial.passed or trial.failed):
+            return
+        failure = self._failure
+        runs = trial.passed + trial.failed + trial.inconclusive + trial.in_progress
+        with suppress(OSError, UserError):  # The verdict does not depend on it.
+            plan_file, rate = _load_rate(failure.run_dir, failure.signature)
+            rate += FailureRate(trial.failed, runs)
+            save_measured_rate(plan_file, str(failure.signature), rate)

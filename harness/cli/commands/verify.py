@@ -107,9 +107,10 @@ class _ProgressPrinter:
         )
         if needed > MANY_RUNS:
             command = shlex.join([executable_name(), "shrink", str(failure.run_dir)])
+            chaos = shlex.join([executable_name(), "chaos", str(failure.plan_file)])
             echo_progress(
                 f"To need fewer, first run `{command}` with the build that failed. If you have, "
-                "give it a longer --max-time: a few runs cannot show how often a plan fails."
+                f"run `{chaos}` with it: a few runs cannot show how often a plan fails."
             )
 
 

@@ -24,6 +24,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_USAGE,
 )
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.replay.packing import load_run_result
 from weaklink.harness.results.failure_rate import (
@@ -33,12 +34,14 @@ from weaklink.harness.results.failure_rate import (
     save_measured_rate,
 )
 from weaklink.harness.results.outcomes import CheckOutcome
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.results_export import export_results
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.search import campaign
 from weaklink.harness.search.target_failure import select_target_failure
+from weaklink.harness.search.verify import load_saved_failure
 
 STORE = """
 from msgspec import Struct
@@ -278,6 +281,44 @@ def test_passes_before_an_unmeasured_failure_lower_its_rate(
     plan.write_text(SPLIT_PLAN)
     assert main(["run", "split.yaml"]) == main(["run", "split.yaml"]) == EXIT_FAILED
     assert count_earlier_runs(Path("results/latest").resolve()) == FailureRate(1, 3)
+
+
+def load_rate() -> tuple[Path, FailureRate]:
+    failure = load_saved_failure(Path("results/latest").resolve(), PlanOverrides())
+    return failure.plan_file, failure.rate
+
+
+@pytest.mark.usefixtures("in_process_runs")
+def test_later_runs_of_the_same_programs_add_to_the_rate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    Path("lossy.py").write_text(STORE.format(is_durable=False, delay=0))
+    Path("store.yaml").write_text(PLAN.replace("store:", "lossy:").replace("keys: 3", "keys: 30"))
+    assert main(["run", "store.yaml"]) == EXIT_FAILED
+    plan_file, rate = load_rate()
+    assert rate == FailureRate(1, 1)
+
+    assert main(["verify", "latest", "--seed", "1", "--jobs", "1"]) == EXIT_FAILED
+    assert load_rate() == (plan_file, rate)  # Its saved seed has failed, which says nothing.
+
+    assert main(["chaos", str(plan_file), "--seed", "1", "--max-time", "1ms"]) == EXIT_FAILED
+    assert load_rate() == (plan_file, FailureRate(2, 2))
+    changed = ["--set", "rate=40", "--seed", "2", "--max-time", "1ms"]
+    assert main(["chaos", str(plan_file), *changed]) == EXIT_FAILED
+    assert load_rate()[0] != plan_file
+    assert load_saved_failure(plan_file.parent, PlanOverrides()).rate == FailureRate(2, 2)
+
+
+@pytest.mark.parametrize(("is_same_build", "rate"), [(True, (21, 23)), (False, (20, 20))])
+def test_verifying_the_programs_that_failed_adds_to_the_rate(
+    build: FakeBuild, monkeypatch: pytest.MonkeyPatch, is_same_build: bool, rate: tuple[int, int]
+) -> None:
+    monkeypatch.setattr(ProgramBuild, "has_same_programs", lambda *_: is_same_build)
+    assert build.verify(always("passes")) == EXIT_OK
+    assert build.verify(once("fails", 5), "--jobs", "1") == EXIT_FAILED  # Two are saved seeds.
+    assert load_rate() == (build.shrunk, FailureRate(*rate))
 
 
 class Repository:
