@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import re
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from operator import itemgetter
 from typing import Any
 
 from msgspec import Struct
@@ -243,7 +242,7 @@ def intersect_windows(left: Sequence[TimeWindow], right: Sequence[TimeWindow]) -
 
 def is_in_windows(time: Nanos, windows: Sequence[TimeWindow]) -> bool:
     """Return whether one of the disjoint, ordered `windows` contains `time`."""
-    count = bisect_right(windows, time, key=itemgetter(0))
+    count = bisect_left(windows, (time + 1,))  # The windows that have begun.
     return count > 0 and time <= windows[count - 1][1]
 
 

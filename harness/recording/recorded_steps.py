@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from itertools import islice
 from typing import Any, get_args
 
@@ -42,6 +42,7 @@ MAX_SUMMARY_WIDTH = 150
 MAX_STATE_WIDTH = 40
 MAX_STATE_FIELDS = 32
 _SCALAR_TYPES = frozenset({str, int, bool, type(None)})
+_CACHED_TEXTS = 10_000
 _SUBSCRIPT = re.compile(r"\[.*?\]")  # The key in a field's name.
 
 
@@ -108,6 +109,7 @@ class ValueFormatter:
 
     def __init__(self, redact: Callable[[Any], Any]) -> None:
         self.redact = redact
+        self._format_scalar = lru_cache(_CACHED_TEXTS, typed=True)(self._shorten_scalar)
 
     def format(self, value: Any, max_width: int = MAX_VALUE_WIDTH, *, brief: bool = False) -> str:
         """Format a value, omitting fields with default values.
@@ -121,7 +123,7 @@ class ValueFormatter:
         ('{a, b}', '2 items')
         """
         if type(value) in _SCALAR_TYPES:  # The most common case.
-            return _shorten(self._format_scalar(value), max_width)
+            return self._format_scalar(value, min(max_width, MAX_STRING_WIDTH))
         for depth in (MAX_NESTING, 3, 2, 1):  # Show fewer levels until the text fits.
             if isinstance(value, Struct):
                 fields = self._format_fields(_list_fields(value), depth, brief)
@@ -184,19 +186,22 @@ class ValueFormatter:
             for name, value in islice(fields.items(), MAX_STATE_FIELDS)
         }
 
-    def _format_scalar(self, value: object) -> str:
-        return _shorten(self.redact(str(value)), MAX_STRING_WIDTH) or '""'
+    def _shorten_scalar(self, value: object, max_width: int = MAX_STRING_WIDTH) -> str:
+        return _shorten(self.redact(str(value)), max_width) or '""'
 
     def _format_fields(self, fields: Mapping[str, Any], depth: int, brief: bool) -> str:
         if depth <= 0:
             return "…"
-        return ", ".join(
+        texts = [
             f"{name}={self._format_nested(_name_zxid(name, value), depth - 1, brief)}"
             for name, value in fields.items()
-        )
+        ]
+        return ", ".join(texts)
 
     def _format_nested(self, value: Any, depth: int, brief: bool) -> str:
         """Format a value, eliding long collections and structs below `depth` levels."""
+        if type(value) in _SCALAR_TYPES:
+            return self._format_scalar(value)
 
         def format_item(item: Any) -> str:
             return self._format_nested(item, depth - 1, brief)
@@ -205,8 +210,8 @@ class ValueFormatter:
             return pluralize(value, "item")
         if isinstance(value, bytes):
             return f"{len(value)} bytes"
-        if value is None or isinstance(value, (str, int, float)):
-            return self._format_scalar(value)
+        if isinstance(value, (str, int, float)):
+            return self._shorten_scalar(value)
         if isinstance(value, Struct):
             return self._format_struct(value, depth, brief)
         if isinstance(value, Mapping):
@@ -254,8 +259,9 @@ class StepDescriber:
         self._step_count = count_inspected_steps(steps)
         self._call_counts = count_function_calls(steps)
         self._change_counts = Counter(
-            _SUBSCRIPT.sub("", name) for step in steps for name in step.changes
+            _remove_subscripts(name) for step in steps for name in step.changes
         )
+        self._field_texts: dict[tuple[str, int, int], str] = {}
         self._invocations = {step.input.index: step.input for step in steps if step.kind == INVOKE}
 
     def describe_input(self, step: RecordedStep, *, brief: bool = False) -> str:
@@ -291,15 +297,20 @@ class StepDescriber:
 
         def priority(name: str) -> tuple[bool, int]:
             is_detail = "[" in name or name.count(".") > 2
-            return is_detail, self._change_counts[_SUBSCRIPT.sub("", name)]
+            return is_detail, self._change_counts[_remove_subscripts(name)]
 
-        changes = []
-        for name in sorted(step.changes, key=priority):
-            values = (_name_zxid(name, value) for value in step.changes[name])
-            old, new = (self.formatter.format(value, width) for value in values)
-            path = _shorten(self.formatter.redact(name), MAX_BRIEF_WIDTH)
-            changes.append(f"{path} {old} → {new}")
-        return truncate_list(changes, limit)
+        def describe(name: str) -> str:
+            old, new = (self._format_field(name, value, width) for value in step.changes[name])
+            return f"{_shorten(self.formatter.redact(name), MAX_BRIEF_WIDTH)} {old} → {new}"
+
+        return truncate_list(sorted(step.changes, key=priority), limit, describe)
+
+    def _format_field(self, name: str, value: Any, width: int) -> str:
+        """Format a field's value only once, although the next change begins with it too."""
+        key = name, id(value), width
+        if key not in self._field_texts:
+            self._field_texts[key] = self.formatter.format(_name_zxid(name, value), width)
+        return self._field_texts[key]
 
     def list_functions(self, step: RecordedStep, limit: int, fraction: float) -> tuple[str, ...]:
         """List up to `limit` functions of a step that ran in at most `fraction` of all steps."""
@@ -322,10 +333,19 @@ def count_inspected_steps(steps: Sequence[RecordedStep]) -> int:
     return sum(1 for step in steps if step.functions)
 
 
-def truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
-    """Keep the first `limit` strings, and replace two or more others with "and N more"."""
-    omitted = len(texts) - limit
-    return (*texts[:limit], f"and {omitted} more") if omitted > 1 else tuple(texts)
+def truncate_list(
+    items: Sequence[str], limit: int, describe: Callable[[str], str] = str
+) -> tuple[str, ...]:
+    """Describe the first `limit` items, and replace two or more others with "and N more"."""
+    omitted = len(items) - limit
+    if omitted > 1:
+        return *map(describe, items[:limit]), f"and {omitted} more"
+    return tuple(map(describe, items))
+
+
+@lru_cache(_CACHED_TEXTS)
+def _remove_subscripts(field: str) -> str:
+    return _SUBSCRIPT.sub("", field)
 
 
 def _name_zxid(field: str, value: Any) -> Any:
@@ -340,10 +360,15 @@ def _shorten(text: str, max_width: int) -> str:
 
 def _list_fields(value: Struct) -> dict[str, Any]:
     """Return the fields of a struct that differ from their defaults."""
-    names = value.__struct_fields__
-    defaults = dict(zip(reversed(names), reversed(value.__struct_defaults__), strict=False))
+    defaults = _find_defaults(type(value))
     fields = structs.asdict(value)
     return {name: item for name, item in fields.items() if defaults.get(name, ...) != item}
+
+
+@cache
+def _find_defaults(struct_type: type[Struct]) -> dict[str, Any]:
+    names = reversed(struct_type.__struct_fields__)
+    return dict(zip(names, reversed(struct_type.__struct_defaults__), strict=False))
 
 
 def _holds_struct(value: Any) -> bool:

@@ -10,7 +10,12 @@ from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.results.outcomes import compare_all_with_expected, failure_signatures
-from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus, find_first_difference
+from weaklink.harness.results.replay_result import (
+    HistoryDifference,
+    ReplayResult,
+    ReplayStatus,
+    find_first_difference,
+)
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.driving import RunStart, build_test, run_and_record
 from weaklink.harness.run.timeout import run_timeout
@@ -42,12 +47,10 @@ def replay_failure(run: FinishedRun, outcome: RunResult, start: RunStart) -> Rep
         message = SecretRedactor(run.plan).redact(describe_exception(error).message)
         return ReplayResult(ReplayStatus.INCOMPLETE, likely_causes=causes, error=message)
 
-    difference = find_first_difference(
-        map(encode_jsonl_line, run.history.ops), map(encode_jsonl_line, replay.history.ops)
-    )
-    if difference is None and _summarize_ending(run) == _summarize_ending(replay):
-        return ReplayResult(ReplayStatus.IDENTICAL)  # The checkers would have the same input.
+    if is_identical(run, replay):
+        return ReplayResult(ReplayStatus.IDENTICAL)
 
+    difference = _find_difference(run, replay)
     suite, other_results = start_checks(replay)
     results = compare_all_with_expected(suite.explain(findings_only=True) | other_results, run.plan)
     if failure_signatures(outcome.results)[0] not in failure_signatures(results):
@@ -55,6 +58,18 @@ def replay_failure(run: FinishedRun, outcome: RunResult, start: RunStart) -> Rep
     if difference is None:
         return ReplayResult(ReplayStatus.IDENTICAL)
     return ReplayResult(ReplayStatus.SAME_FAILURE, difference, causes)
+
+
+def is_identical(run: FinishedRun, replay: FinishedRun) -> bool:
+    """Return whether the checkers would have the same input from a replay as from its run."""
+    has_same_ending = _summarize_ending(run) == _summarize_ending(replay)
+    return has_same_ending and _find_difference(run, replay) is None
+
+
+def _find_difference(run: FinishedRun, replay: FinishedRun) -> HistoryDifference | None:
+    return find_first_difference(
+        map(encode_jsonl_line, run.history.ops), map(encode_jsonl_line, replay.history.ops)
+    )
 
 
 def _summarize_ending(run: FinishedRun) -> tuple[object, ...]:

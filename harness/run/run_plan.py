@@ -23,6 +23,7 @@ from weaklink.harness.check.stored_files import find_file_kinds
 from weaklink.harness.interfaces.driver import StatusCallback
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.build_identity import identify_build
 from weaklink.harness.run.driving import RunStart, build_test, enable_capture, run_and_record
@@ -72,11 +73,18 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
             result = replace(result, file_kinds=kinds)
         result = saver.open_after_run(run, result)
 
-        # 4. If a simulated run failed, find out whether its seed reproduces the failure.
+        # 4. Record the messages. If a simulated run failed, find out whether its seed reproduces
+        # the failure. The replay that recorded it has usually shown that.
+        notes, was_repeated = saver.record(run, check_results, result)
         if _should_replay(plan, options, result):
-            saver.save_provisional(result)
-            replay = replay_failure(run, result, start)
+            replay = ReplayResult(ReplayStatus.IDENTICAL)
+            if not was_repeated:
+                saver.save_provisional(result)
+                replay = replay_failure(run, result, start)
             result = replace(result, replay=replay, notes=(*replay.to_notes(), *result.notes))
+            if replay.differs:  # That explains any problem with the recording.
+                notes = []
+        result = replace(result, notes=(*result.notes, *notes))
 
         # 5. Write the report and the results.
         return saver.finish(run, check_results, result)

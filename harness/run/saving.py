@@ -89,6 +89,20 @@ class RunSaver:
         if self.directory:
             save_provisional_results(self.directory.path, result)
 
+    def record(
+        self, run: FinishedRun, check_results: Mapping[str, CheckResult], result: RunResult
+    ) -> tuple[list[RunNote], bool]:
+        """Save a recording if the run gets a report, and has a violation or a request for one.
+
+        Returns:
+            Notes about problems, and whether recording the run repeated all of it identically.
+        """
+        if self.directory is None or not self._needs_report(result):
+            return [], False
+        path = self.directory.path
+        self.save_provisional(replace(result, directory=path))
+        return _save_recording(path, run, check_results, result, is_requested=self._options.record)
+
     def finish(
         self, run: FinishedRun, check_results: Mapping[str, CheckResult], result: RunResult
     ) -> RunResult:
@@ -100,21 +114,15 @@ class RunSaver:
         run_dir = self.directory
         if run_dir is None:
             return result
-        if self._is_kept_for_logs(result):
-            return _save_results(run_dir, replace(result, directory=run_dir.path))
         if self._should_discard(result):
             discard_run(run_dir)
             return result
 
         result = replace(result, directory=run_dir.path)
         if self._needs_report(result):
-            self.save_provisional(result)
-            recording_notes = _save_recording(
-                run_dir.path, run, check_results, result, is_requested=self._options.record
-            )
             plot = _should_plot(self._plan, self._options, result)
             report_notes = _render_report(run_dir.path, run, check_results, result, plot=plot)
-            result = _with_notes(result, *recording_notes, *report_notes)
+            result = _with_notes(result, *report_notes)
         return _save_results(run_dir, result)
 
     def _create_directory(self, results_dir: Path) -> RunDirectory:
@@ -151,6 +159,8 @@ class RunSaver:
 
     def _should_discard(self, result: RunResult) -> bool:
         retention = self._options.retention
+        if self._is_kept_for_logs(result):
+            return False
         if not retention.depends_on_result:
             return retention is Retention.NONE
         if self._has_passed(result):
@@ -159,6 +169,8 @@ class RunSaver:
         return is_dispensable and self._is_known(result)
 
     def _needs_report(self, result: RunResult) -> bool:
+        if self._is_kept_for_logs(result) or self._should_discard(result):
+            return False
         if self._options.retention is Retention.ALL:
             return True
         is_notable = result.exit_code != EXIT_OK or result.has_anomaly
@@ -187,14 +199,14 @@ def _save_recording(
     outcome: RunResult,
     *,
     is_requested: bool,
-) -> list[RunNote]:
-    """Save a recording if there is a violation or a request, and return notes about problems."""
+) -> tuple[list[RunNote], bool]:
+    """Save a recording in the way that suits the run's driver; see `RunSaver.record`."""
     requested = choose_watched_focus(run.history) if is_requested else None
     config = run.test.driver_config
     if config.capture_directory:
         from weaklink.harness.run.live_recording import record_live_run
 
-        return record_live_run(
+        notes = record_live_run(
             run_dir,
             run.history,
             results,
@@ -203,11 +215,12 @@ def _save_recording(
             secrets=run.secrets,
             requested=requested,
         )
+        return notes, False
     if run.test.capabilities.runs_processes and is_requested:
         message = "nothing was recorded: --record needs a bundled system or your own state machines"
-        return [RunNote(NoteCode.TRACE_FAILED, message)]
-    if run.test.capabilities.runs_processes or (outcome.replay and outcome.replay.differs):
-        return []
+        return [RunNote(NoteCode.TRACE_FAILED, message)], False
+    if run.test.capabilities.runs_processes:
+        return [], False
     from weaklink.harness.run.sim_recording import record_simulated_run
 
     return record_simulated_run(run_dir, run, results, outcome.results, requested)

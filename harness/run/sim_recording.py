@@ -19,7 +19,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.history import encode_jsonl_line
+from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.interfaces.driver import DriverConfig, DriverStatus
@@ -30,6 +30,7 @@ from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.run_directory import HISTORY_FILE, load_results, safe_read_bytes
 from weaklink.harness.run.driving import OpRecorder, build_test, run_and_record
+from weaklink.harness.run.failure_replay import is_identical
 from weaklink.harness.run.harm import find_harm
 from weaklink.harness.run.recording_hint import is_safe_to_simulate
 
@@ -61,9 +62,10 @@ def record_saved_run(saved: CheckedRun, at: Nanos | None) -> list[RunNote]:
         if normalize_events(replayed) != normalize_events(safe_read_bytes(run_dir / HISTORY_FILE)):
             raise UserError(mismatch)
         requested = choose_watched_focus(run.history, at)
-        return record_simulated_run(
+        notes, _ = record_simulated_run(
             run_dir, run, saved.results, saved.outcomes, requested, imports_plugins=False
         )
+        return notes
 
     try:
         return run_within_limits(default_budget(), record)
@@ -79,7 +81,7 @@ def record_simulated_run(
     requested: RecordingFocus | None,
     *,
     imports_plugins: bool = True,
-) -> list[RunNote]:
+) -> tuple[list[RunNote], bool]:
     """Save recording.json if a check found a violation, or a recording is `requested`.
 
     Args:
@@ -91,7 +93,8 @@ def record_simulated_run(
         imports_plugins: Whether the code that the plan names may be imported.
 
     Returns:
-        Notes about any problem with the replay. Such a problem never affects the verdict.
+        Notes about any problem with the replay. Such a problem never affects the verdict. Then
+        whether the replay repeated the whole run identically.
     """
     history = run.history
     first_run = run.driver_result
@@ -103,7 +106,7 @@ def record_simulated_run(
     try:
         focus = choose_focus(history, results, outcomes) or requested
         if focus is None:
-            return []
+            return [], False
 
         from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_divergence
 
@@ -122,13 +125,15 @@ def record_simulated_run(
 
         formatter = ValueFormatter(run.secrets.redact)
         with _prepare_replay(run, imports_plugins) as (config, interpreter, ops):
-            recording = replay_with_trace(config, interpreter, first_run, focus, samples, formatter)
+            recording, result = replay_with_trace(
+                config, interpreter, first_run, focus, samples, formatter
+            )
         if recording is None or ops != history.ops[: len(ops)]:
             message = (
                 "a second run with the same seed differed: the system or workload is not "
                 "deterministic"
             )
-            return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
+            return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)], False
 
         if recording.diagram:
             harm = find_harm(run_dir, run, outcomes, imports_plugins=imports_plugins)
@@ -136,8 +141,11 @@ def record_simulated_run(
         save_recording(run_dir, recording)
     except Exception as error:
         message = f"the steps could not be traced: {type(error).__name__}: {error}"
-        return [RunNote(NoteCode.TRACE_FAILED, run.secrets.redact(message))]
-    return []
+        return [RunNote(NoteCode.TRACE_FAILED, run.secrets.redact(message))], False
+    if result is None:
+        return [], False
+    replay = replace(run, history=History(ops), driver_result=run.secrets.redact(result))
+    return [], is_identical(run, replay)
 
 
 @contextmanager

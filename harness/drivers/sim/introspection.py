@@ -5,17 +5,19 @@ from __future__ import annotations
 import sys
 from array import array
 from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import cache
+from operator import is_
 from random import Random
 from types import CodeType, FrameType, NoneType
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec import Struct, structs
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.recording.recorded_steps import CollectionSize, RecordedStep
+
+T = TypeVar("T")
 
 MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
 MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.
@@ -30,36 +32,35 @@ _SEQUENCE = "sequence"
 _DICT = "dict"
 _OBJECT = "object"
 
-# The fields of each part, by its path, such as ".raft.log", and whether it is a dict.
-FieldSnapshot = dict[tuple[str, bool], dict[Any, Any]]
+_PartId = tuple[str, bool]  # A part's path, such as ".raft.log", and whether it is a dict.
 
 
 class FunctionProfiler:
     """Lists the system's functions that run in a step."""
 
     def __init__(self) -> None:
-        self._names: dict[CodeType, str] = {}
+        self._names: dict[int, str] = {}  # By the identity of the code, which is slow to hash.
+        self._codes: list[CodeType] = []  # Keeps those identities from being reused.
 
-    @contextmanager
-    def profile(self, step: RecordedStep) -> Iterator[None]:
-        """Set `step.functions` to the functions that run in this context, even if one raises."""
+    def run(self, step: RecordedStep, function: Callable[..., T], *arguments: Any) -> T:
+        """Call `function`, and set `step.functions` to those that ran, even if one raises."""
         called: dict[str, None] = {}
         names = self._names
 
-        def record_call(frame: FrameType, event: str, _: Any) -> None:
-            if event == "call":
-                name = names.get(frame.f_code)
-                if name is None:
-                    name = _system_function_name(frame)
-                    names[frame.f_code] = name
-                called[name] = None
+        def record_call(frame: FrameType, _event: str, _argument: Any) -> None:
+            name = names.get(id(frame.f_code))
+            if name is None:
+                name = _system_function_name(frame)
+                names[id(frame.f_code)] = name
+                self._codes.append(frame.f_code)
+            called[name] = None
 
-        old_profiler = sys.getprofile()
-        sys.setprofile(record_call)
+        old_tracer = sys.gettrace()
+        sys.settrace(record_call)  # Unlike a profiler, this sees no returns or built-in functions.
         try:
-            yield
+            return function(*arguments)
         finally:
-            sys.setprofile(old_profiler)
+            sys.settrace(old_tracer)
             step.functions = [name for name in called if name]
 
 
@@ -82,35 +83,81 @@ def _system_function_name(frame: FrameType) -> str:
     return "" if is_trivial else code.co_qualname
 
 
-def snapshot_fields(machine: Any) -> FieldSnapshot:
-    """Return the fields of a state machine and of its parts, in a form that is cheap to compare.
+class _Part:
+    """The fields of one object or dict in a state machine, at one moment.
 
-    Lists and large collections are represented by their length.
+    Attributes:
+        fields: The comparable values. Lists and large collections are represented by their length.
+        children: The ID and the object of each field that is a part itself.
     """
-    snapshot: FieldSnapshot = {}
-    visited = {id(machine)}
-    queue = deque([("", machine, 0)] if machine is not None else [])
-    while queue:
-        path, obj, depth = queue.popleft()
-        is_dict = type(obj) is dict
-        fields = _copy_attributes(obj)
-        snapshot[path, is_dict] = fields
-        for name in [name for name in fields if type(fields[name]) not in _COMMON_IMMUTABLE_TYPES]:
-            value = fields[name]
+
+    def __init__(self, part_id: _PartId, attributes: dict[Any, Any], depth: int) -> None:
+        self.fields = fields = dict(attributes)
+        self.children: list[tuple[_PartId, Any]] = []
+        self._depth = depth
+        self._names = list(attributes)
+        self._values = list(attributes.values())
+        self._collections: list[Any] = []
+        self._small_sets: list[set[Any]] = []
+        self._set_contents: list[frozenset[Any]] = []
+        for name, value in attributes.items():
+            if type(value) in _COMMON_IMMUTABLE_TYPES:
+                continue
             kind = _classify(type(value))  # type: ignore[arg-type]
             if kind is _IMMUTABLE:
                 continue
+            if kind is not _OBJECT and kind is not _IGNORED:
+                self._collections.append(value)
             if kind is _SET and len(value) <= MAX_COMPARED_ITEMS:
                 fields[name] = frozenset(value)
+                self._small_sets.append(value)
+                self._set_contents.append(fields[name])
             elif kind is _SET or kind is _SEQUENCE:
                 fields[name] = CollectionSize(len(value))
             elif kind is _DICT and (len(value) > MAX_COMPARED_ITEMS or depth >= MAX_FIELD_DEPTH):
                 fields[name] = CollectionSize(len(value))
             else:
                 del fields[name]
-                if kind is not _IGNORED and depth < MAX_FIELD_DEPTH and id(value) not in visited:
-                    visited.add(id(value))
-                    queue.append((_join_path(path, is_dict, name), value, depth + 1))
+                if kind is not _IGNORED and depth < MAX_FIELD_DEPTH:
+                    child_id = _join_path(*part_id, name), type(value) is dict
+                    self.children.append((child_id, value))
+        self._sizes = list(map(len, self._collections))
+
+    def is_current(self, attributes: dict[Any, Any], depth: int) -> bool:
+        """Return whether these attributes have the same `fields` and `children`."""
+        return (
+            all(map(is_, attributes.values(), self._values))
+            and list(attributes) == self._names
+            and list(map(len, self._collections)) == self._sizes
+            and self._small_sets == self._set_contents
+            and depth == self._depth
+        )
+
+
+FieldSnapshot = dict[_PartId, _Part]
+
+
+def snapshot_fields(machine: Any, earlier: FieldSnapshot) -> FieldSnapshot:
+    """Return the parts of a state machine, in a form that is cheap to compare.
+
+    A step changes few parts, so the others are taken from an `earlier` snapshot.
+    """
+    snapshot: FieldSnapshot = {}
+    visited = set()
+    level = [(("", False), machine)] if machine is not None else []
+    for depth in range(MAX_FIELD_DEPTH + 1):
+        children = []
+        for part_id, obj in level:
+            if id(obj) in visited:
+                continue
+            visited.add(id(obj))
+            attributes = _get_attributes(obj)
+            part = earlier.get(part_id)
+            if part is None or not part.is_current(attributes, depth):
+                part = _Part(part_id, attributes, depth)
+            snapshot[part_id] = part
+            children += part.children
+        level = children
     return snapshot
 
 
@@ -130,14 +177,14 @@ def _classify(value_type: type) -> str:
     return _DICT if issubclass(value_type, dict) else _OBJECT
 
 
-def _copy_attributes(obj: Any) -> dict[Any, Any]:
-    """Return an object's attributes by name, or a copy of a dict."""
+def _get_attributes(obj: Any) -> dict[Any, Any]:
+    """Return an object's attributes by name, or a dict itself."""
     if isinstance(obj, dict):
-        return dict(obj)
+        return obj
     if isinstance(obj, Struct):  # Its `__dict__` has only caches.
         return structs.asdict(obj)
     if hasattr(obj, "__dict__"):
-        return dict(vars(obj))
+        return vars(obj)
     return {name: getattr(obj, name, None) for name in getattr(obj, "__slots__", ())}
 
 
@@ -153,14 +200,16 @@ def diff_fields(
     A field whose new value equals `now` is omitted, because such a field is only a timestamp.
     """
     changes = {}
-    for part in before | after:
-        old_fields = before.get(part, {})
-        new_fields = after.get(part, {})
-        if old_fields == new_fields:
+    for part_id in before | after:
+        old_part = before.get(part_id)
+        new_part = after.get(part_id)
+        if old_part is new_part:
             continue
+        old_fields = old_part.fields if old_part else {}
+        new_fields = new_part.fields if new_part else {}
         for name in old_fields | new_fields:
             old = old_fields.get(name)
             new = new_fields.get(name)
             if old is not new and old != new and (new != now or not now):
-                changes[_join_path(*part, name).removeprefix(".")] = (old, new)
+                changes[_join_path(*part_id, name).removeprefix(".")] = (old, new)
     return changes

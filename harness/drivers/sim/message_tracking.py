@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable
-from copy import copy
+from collections.abc import Callable
 from random import Random
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.drivers.sim.state import SimEndpoint, SimLink, SimNode
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.state_machine import Effect, Message
+from weaklink.harness.interfaces.state_machine import Message
 from weaklink.harness.recording.recorded_steps import RecordedMessage
 from weaklink.harness.recording.recording import MessageOutcome
 
@@ -43,7 +45,7 @@ class MessageQueues:
         self.incoming: defaultdict[NodeId, deque[RecordedMessage]] = defaultdict(deque)
 
 
-class _TrackedMessage(NamedTuple):
+class _TrackedMessage(Struct):
     """What travels through the event queue in place of a message."""
 
     record: RecordedMessage
@@ -63,22 +65,14 @@ class TrackingSimulator(StateMachineSimulator):
         super().__init__(*args, **kwargs)
         self._observer = observer
         self._queues = queues
-
-    def apply_effects(self, endpoint: SimEndpoint, effects: Iterable[Effect]) -> None:
-        """Apply effects without the shortcut for healthy links, which bypasses `_send`."""
-        for link in endpoint.links.values():
-            link.rules.is_healthy = False
-        super().apply_effects(endpoint, effects)
+        self.sends_inline = False
 
     def _send(self, endpoint: SimEndpoint, to: NodeId, message: Message) -> None:
         record = self._queues.outgoing[endpoint.name].popleft()
         record.sent = self._observer.time()
         super()._send(endpoint, to, _TrackedMessage(record, message))
-        link = endpoint.links.get(to)
-        if link is None:
+        if to not in endpoint.links:
             self._drop_at_sender(record, f"{to} was disconnected")
-            return
-        link.rules.is_healthy = False  # The link may be new.
 
     def _propagate(self, link: SimLink, message: _TrackedMessage) -> None:
         last_seq = self.seq
@@ -102,7 +96,7 @@ class TrackingSimulator(StateMachineSimulator):
     ) -> None:
         """Schedule an event. Each copy of a duplicated message gets its own record."""
         if callback is self.bound_deliver:
-            payload = _TrackedMessage(copy(payload.record), payload.message)
+            payload = _TrackedMessage(replace(payload.record), payload.message)
             self._observer.on_message(payload.record)
         super().schedule(time, callback, subject, payload)
 

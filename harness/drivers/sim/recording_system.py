@@ -36,6 +36,7 @@ from weaklink.harness.interfaces.state_machine import (
 from weaklink.harness.interfaces.system import (
     DelegatingSystem,
     InvariantChecker,
+    NullInvariantChecker,
     StateMachineSystem,
     StepChecker,
     StepMonitor,
@@ -69,6 +70,8 @@ class ReplayScope(Struct, frozen=True):
         keys: The argument of `describe_state`.
         end: When the replay stops, which is no later than the end of the first run.
         citable_from: From when every step is kept, without its details, so that a rule can cite it.
+        repeats_checks: Whether the first run's invariants and step rules are checked again. That is
+            only needed if one of them ended it.
     """
 
     windows: Sequence[TimeWindow]
@@ -76,6 +79,7 @@ class ReplayScope(Struct, frozen=True):
     keys: Sequence[Any]
     end: Nanos
     citable_from: Nanos
+    repeats_checks: bool
 
 
 class _StepInvariants(StepChecker):
@@ -85,9 +89,14 @@ class _StepInvariants(StepChecker):
     after each recorded step.
     """
 
-    def __init__(self, system: StateMachineSystem, steps: Sequence[RecordedStep]) -> None:
-        self._run_checker = system.invariants()
-        self._step_checker = system.invariants()
+    def __init__(
+        self,
+        run_checker: InvariantChecker,
+        step_checker: InvariantChecker,
+        steps: Sequence[RecordedStep],
+    ) -> None:
+        self._run_checker = run_checker
+        self._step_checker = step_checker
         self._steps = steps
         self._suspect = 0
         self.unchecked: dict[NodeId, int] = {}  # Each node's latest step, if not yet checked.
@@ -273,7 +282,9 @@ class RecordingSystem(DelegatingSystem):
 
     def invariants(self) -> InvariantChecker:
         """Create a checker of the system's invariants that also finds the violating step."""
-        self._invariants = _StepInvariants(self.inner, self._steps)
+        repeats_checks = self._scope.repeats_checks
+        run_checker = self.inner.invariants() if repeats_checks else NullInvariantChecker()
+        self._invariants = _StepInvariants(run_checker, self.inner.invariants(), self._steps)
         return self._invariants
 
     # The MessageObserver interface
@@ -294,15 +305,15 @@ class RecordingSystem(DelegatingSystem):
     # Steps
 
     def run_step(
-        self, machine: Any, step: RecordedStep, now: Nanos, call: Callable[[], Any]
-    ) -> Any:
+        self, machine: Any, step: RecordedStep, method: Callable[..., Any], *arguments: Any
+    ) -> Iterable[Effect]:
         """Let a state machine handle one input, and return its effects.
 
         Args:
             machine: The state machine of the node or client.
             step: The record of this step, which this method fills in.
-            now: The time on the state machine's own clock.
-            call: Passes the input to the state machine.
+            method: The state machine's method for the input.
+            arguments: Its arguments. The last is the time on the state machine's own clock.
         """
         if step.time > self._scope.end:
             raise StopReplay
@@ -319,10 +330,10 @@ class RecordingSystem(DelegatingSystem):
                     machines.pop(step.node, None)
                 self._invariants.check_steps(machines)
             index: int | None = self._add_step(step, message)  # First, since the call may raise.
-            effects = self._inspect_call(machine, step, now, call)
+            effects = self._inspect_call(machine, step, method, arguments)
         else:
             self._snapshots.pop(step.node, None)
-            effects = _collect_effects(step, call)
+            effects = _collect_effects(step, method, arguments)
             is_kept = step.time >= self._scope.citable_from or step.is_milestone
             index = self._add_step(step, message) if is_kept else None
         if index is not None:
@@ -349,18 +360,17 @@ class RecordingSystem(DelegatingSystem):
         return value if self.is_bundled else deepcopy(value)
 
     def _inspect_call(
-        self, machine: Any, step: RecordedStep, now: Nanos, call: Callable[[], Any]
-    ) -> Any:
+        self, machine: Any, step: RecordedStep, method: Callable[..., Any], arguments: Sequence[Any]
+    ) -> Iterable[Effect]:
         """Run the latest step, and note the functions that it runs and the fields it changes."""
         node = step.node
-        before = self._snapshots.get(node) or snapshot_fields(self._machines.get(node))
-        with self._profiler.profile(step):
-            effects = _collect_effects(step, call)
+        before = self._snapshots.get(node) or snapshot_fields(self._machines.get(node), {})
+        effects = self._profiler.run(step, _collect_effects, step, method, arguments)
         if node in self.run.cluster.nodes:  # A client's fields only repeat its operation.
             self._machines[node] = machine
-            self._snapshots[node] = snapshot_fields(machine)
+            self._snapshots[node] = snapshot_fields(machine, before)
             if before:
-                step.changes = diff_fields(before, self._snapshots[node], now)
+                step.changes = diff_fields(before, self._snapshots[node], now=arguments[-1])
             if self._invariants:
                 self._invariants.unchecked[node] = len(self._steps) - 1
         return effects
@@ -373,10 +383,12 @@ class RecordingSystem(DelegatingSystem):
                 self._queues.outgoing[step.node].append(message)
 
 
-def _collect_effects(step: RecordedStep, call: Callable[[], Any]) -> Any:
+def _collect_effects(
+    step: RecordedStep, method: Callable[..., Iterable[Effect]], arguments: Sequence[Any]
+) -> Iterable[Effect]:
     """Call a state machine, and store its effects in `step` as well as returning them."""
-    effects = call()
-    if not isinstance(effects, Iterable):  # The driver reports this.
+    effects = method(*arguments)
+    if not hasattr(effects, "__iter__"):  # The driver reports this.
         return effects
     step.effects = list(effects)
     return step.effects
@@ -392,22 +404,23 @@ class _TracedMachine(NodeStateMachine):
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
         """Start the wrapped node from its durable records, and trace the step."""
-        return self._call(START, records, now, lambda: self.machine.start(records, now))
+        step = RecordedStep(self._tracer.time(), self.node_id, START, records)
+        return self._tracer.run_step(self.machine, step, self.machine.start, records, now)
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Invoke an operation on the wrapped client, and trace the step."""
-        return self._call(INVOKE, op, now, lambda: self.machine.invoke(op, now))
+        step = RecordedStep(self._tracer.time(), self.node_id, INVOKE, op)
+        return self._tracer.run_step(self.machine, step, self.machine.invoke, op, now)
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Deliver a message to the wrapped state machine, and trace the step."""
-        machine = self.machine
-        return self._call(
-            MESSAGE, message, now, lambda: machine.receive(source, message, now), source
-        )
+        step = RecordedStep(self._tracer.time(), self.node_id, MESSAGE, message, source)
+        return self._tracer.run_step(self.machine, step, self.machine.receive, source, message, now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Fire a timer of the wrapped state machine, and trace the step."""
-        return self._call(TIMER, name, now, lambda: self.machine.on_timer(name, now))
+        step = RecordedStep(self._tracer.time(), self.node_id, TIMER, name)
+        return self._tracer.run_step(self.machine, step, self.machine.on_timer, name, now)
 
     def dump(self) -> NodeState | None:
         """Return the wrapped node's state, or None if it reports none."""
@@ -416,9 +429,3 @@ class _TracedMachine(NodeStateMachine):
     def dump_without_log(self) -> NodeState | None:
         """Return the same, perhaps without the log."""
         return dump_for_comparison(cast(NodeStateMachine, self.machine))
-
-    def _call(
-        self, kind: str, payload: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""
-    ) -> Iterable[Effect]:
-        step = RecordedStep(self._tracer.time(), self.node_id, kind, payload, source)
-        return cast("Iterable[Effect]", self._tracer.run_step(self.machine, step, now, call))

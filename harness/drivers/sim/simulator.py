@@ -68,6 +68,7 @@ class StateMachineSimulator:
         on_observe: Called for each RecordObservation effect.
         on_disk_full: Called when a node writes to a full disk. It must stop the node.
         round_trip: Validates and copies effects; see serialization.py.
+        sends_inline: Whether a message over a healthy link may bypass `_send`.
         triggers: Notified of what nodes receive, send and persist. None if no fault waits for such
             an event.
     """
@@ -90,6 +91,7 @@ class StateMachineSimulator:
         "on_report",
         "queue",
         "round_trip",
+        "sends_inline",
         "seq",
         "trace",
         "triggers",
@@ -116,6 +118,7 @@ class StateMachineSimulator:
         self.on_observe = on_observe
         self.on_disk_full = on_disk_full
         self.round_trip = round_trip
+        self.sends_inline = True
         self.triggers = triggers
         self.now: Nanos = 0
         self.seq = 0
@@ -394,7 +397,7 @@ class StateMachineSimulator:
             _notify_triggers(self.triggers, endpoint.name, effects)
 
         endpoint.last_input_seq = self.seq
-        links = endpoint.links
+        links = endpoint.links if self.sends_inline else {}
         remaining: Iterator[Any] = iter(effects)
         for effect in remaining:
             kind = type(effect)

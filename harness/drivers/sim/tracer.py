@@ -48,6 +48,7 @@ STATE_SAMPLES = 200  # How often the replicas' states are sampled in the search 
 COMPARED_EVENTS = 2_000  # Roughly how many events before a differing sample are compared singly.
 
 
+@infrequent_gc()
 def sample_until_divergence(
     config: DriverConfig, interpreter: InterpreterPort, end: Nanos
 ) -> list[StateSample]:
@@ -83,7 +84,7 @@ def replay_with_trace(
     focus: RecordingFocus,
     samples: Sequence[StateSample],
     formatter: ValueFormatter,
-) -> Recording | None:
+) -> tuple[Recording | None, DriverResult | None]:
     """Replay a run, and record the steps around its violations or its watched operation.
 
     Args:
@@ -95,7 +96,8 @@ def replay_with_trace(
         formatter: Formats and redacts all values.
 
     Returns:
-        The recording, or None if the violation that ended the run did not recur.
+        The recording, or None if the violation that ended the run did not recur. Then the
+        replay's own result, or None if it was stopped early.
     """
     if first_run.violation:
         focus = replace(focus, time=first_run.metrics["simulated_end"])
@@ -103,9 +105,9 @@ def replay_with_trace(
         focus = replace(focus, origin=samples[-1].time)
     scope = _choose_scope(config, first_run, focus)
     system = RecordingSystem(config, interpreter, scope, formatter)
-    ending = _drive_replay(system.run, first_run)
+    result, ending = _drive_replay(system.run, first_run)
     if first_run.violation and not ending:
-        return None
+        return None, result
     raw = system.finish()
     steps = raw.steps
 
@@ -139,7 +141,7 @@ def replay_with_trace(
     if divergence:
         focus = replace(focus, origin=divergence.time)
     recording = build_recording(raw, focus, formatter, chosen)
-    return replace(recording, divergence=divergence, diagram=diagram)
+    return replace(recording, divergence=divergence, diagram=diagram), result
 
 
 def _choose_scope(
@@ -164,19 +166,22 @@ def _choose_scope(
         end = min(end, window_end + SECOND)  # Wait only for the messages in flight.
     citable_from = end - CITABLE_EVENTS * event_time if first_run.violation else end + 1
     windows = intersect_windows(windows, [(start, end)])
-    return ReplayScope(windows, compared, focus.keys, end, citable_from)
+    return ReplayScope(windows, compared, focus.keys, end, citable_from, bool(first_run.violation))
 
 
-def _drive_replay(run: SimRun, first_run: DriverResult) -> ErrorInfo | None:
-    """Drive a replay, and return the violation that ended it, if any."""
+def _drive_replay(
+    run: SimRun, first_run: DriverResult
+) -> tuple[DriverResult | None, ErrorInfo | None]:
+    """Drive a replay. Return its result if it has one, and the violation that ended it, if any."""
     try:
-        return run.drive(lambda status: None).violation
+        result = run.drive(lambda status: None)
     except StopReplay:
-        return None
+        return None, None
     except (Exception, SystemExit):  # A state machine raised this in the first run too.
         if not first_run.violation or run.time() != first_run.metrics["simulated_end"]:
             raise
-        return first_run.violation
+        return None, first_run.violation
+    return result, result.violation
 
 
 def _trace_divergence(

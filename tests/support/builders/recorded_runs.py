@@ -58,7 +58,7 @@ def record_plan(plan: Plan) -> tuple[Recording, list[Op]]:
     test = assemble_test(plan)
     interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
     formatter = ValueFormatter(lambda value: value)
-    recording = tracer.replay_with_trace(
+    recording, _ = tracer.replay_with_trace(
         test.driver_config, interpreter, first_run, focus, [], formatter
     )
     assert recording
