@@ -9,12 +9,13 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.search.depth_first import reachable_states_during
-from weaklink.checker.linearizability.decide.search.state_table import StateTable
+from weaklink.checker.linearizability.decide.search.state_table import ILLEGAL, StateTable
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
 from weaklink.checker.linearizability.prove import verify
 from weaklink.checker.linearizability.prove.counterexample import Counterexample
 from weaklink.checker.linearizability.prove.key_violation import KeyViolation
 from weaklink.checker.linearizability.prove.subset.bounded_check import (
+    CHOOSE_START_OP,
     UNCHOSEN_STATE,
     BoundedChecker,
     to_checkable_history,
@@ -58,10 +59,11 @@ def find_possible_states(
     if len(example.ops) > verify.MAX_OPS:
         return []
     start_model, ops = to_checkable_history(model, example)
-    table = StateTable(start_model, classify_ops(ops)[0])
+    classes, class_ids = classify_ops(ops)
+    table = StateTable(start_model, classes)
     is_closed = example.starts_mid_history and table.expand_all(MAX_PROBED_STATES, MAX_PROBE_WORK)
     states = (
-        table.states
+        _list_surviving_states(table, ops, class_ids, last_op)
         if is_closed
         else reachable_states_during(start_model, ops, last_op, STATE_SEARCH_SLICES)
     )
@@ -85,6 +87,30 @@ def find_possible_states(
         if not is_impossible:
             possible_states.append(state)
     return possible_states
+
+
+def _list_surviving_states(
+    table: StateTable, ops: Sequence[Operation], class_ids: Sequence[int], last_op: Operation
+) -> list[Any]:
+    """List the states of a full table, except those that real time alone rules out.
+
+    `last_op` sees the result of some update. That update cannot have returned before the call of
+    another one that returned before `last_op` began.
+    """
+    updates = [
+        (op, table.target_states[class_id])
+        for op, class_id in zip(ops, class_ids, strict=True)
+        if table.kinds[class_id] != OBSERVER
+        and op.f != CHOOSE_START_OP
+        and op.op_id != last_op.op_id
+    ]
+    latest_call = max((op.call for op, _ in updates if op.ret < last_op.call), default=None)
+    if latest_call is None:
+        return table.states
+    targets = {target for op, target in updates if op.ret > latest_call and op.call < last_op.ret}
+    if ILLEGAL in targets:  # Some result depends on the earlier state.
+        return table.states
+    return [table.states[target] for target in sorted(targets)]
 
 
 class StateProbeModel(ModelWrapper):

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import random
 import re
+from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from bench.performance.checking.cases import CheckCase, write_history
 from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from tests.support.oracles import linearizability
 from tests.support.seeds import Seeds
 from weaklink import MODELS, UNKNOWN, CasRegisterModel, KvAppendModel, MutexModel, check
 from weaklink.checker.interface import Verdict
+from weaklink.checker.linearizability.prove import possible_states
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -231,6 +234,19 @@ def test_long_read_lists_all_possible_values() -> None:
         )
     )
     assert anomaly.description.endswith("when the value could only have been 1, 2 or 3")
+
+
+@pytest.mark.slow
+def test_states_that_real_time_rules_out_would_fail_their_probes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
+) -> None:
+    paths = {seed: tmp_path / f"{seed}.jsonl" for seed in seeds(20)}
+    for seed, path in paths.items():
+        write_history(CheckCase(1_000, 3, has_stale_read=True), path, seed)
+    messages = [check(path, "cas-register").message for path in paths.values()]
+    assert any("could only have been" in message for message in messages)
+    monkeypatch.setattr(possible_states, "_list_surviving_states", lambda table, *_: table.states)
+    assert messages == [check(path, "cas-register").message for path in paths.values()]
 
 
 def test_read_late_in_long_history_lists_all_possible_values() -> None:
