@@ -5,8 +5,8 @@
 - `summary` turns the verdicts into the run's result.
 - `saving` keeps or discards the run's directory, and writes its report. `saved_report` writes
   that report again.
-- `failure_replay` repeats a failed simulated run at once, and `harm` continues one past a
-  violated rule.
+- `failure_replay` repeats a failed simulated run at once, unless recording it has done that. `harm`
+  continues one past a violated rule.
 - `smoke` performs each operation once, without faults.
 - `node_main` and `guest_main` are the entry points of a live node and of a guest. They build the
   system again in a process that a driver has started.

@@ -118,20 +118,19 @@ class _Part:
                 fields[name] = CollectionSize(len(value))
             else:
                 del fields[name]
-                if kind is not _IGNORED and depth < MAX_FIELD_DEPTH:
+                has_fields = kind is _OBJECT or (kind is _DICT and len(value) > 0)
+                if has_fields and depth < MAX_FIELD_DEPTH:
                     child_id = _join_path(*part_id, name), type(value) is dict
                     self.children.append((child_id, value))
         self._sizes = list(map(len, self._collections))
 
     def is_current(self, attributes: dict[Any, Any], depth: int) -> bool:
         """Return whether these attributes have the same `fields` and `children`."""
-        return (
-            all(map(is_, attributes.values(), self._values))
-            and list(attributes) == self._names
-            and list(map(len, self._collections)) == self._sizes
-            and self._small_sets == self._set_contents
-            and depth == self._depth
-        )
+        if not all(map(is_, attributes.values(), self._values)) or list(attributes) != self._names:
+            return False
+        if self._collections and list(map(len, self._collections)) != self._sizes:
+            return False
+        return self._small_sets == self._set_contents and depth == self._depth
 
 
 FieldSnapshot = dict[_PartId, _Part]

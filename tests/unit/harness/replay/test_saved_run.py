@@ -6,6 +6,7 @@ import json
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -16,11 +17,14 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build import build
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.cli.summary import format_run_summary
+from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.interfaces.state_machine import make_node_state
 from weaklink.harness.results.replay_result import ReplayStatus, find_first_difference
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run import driving, failure_replay, run_plan as run, summary as run_summary
 from weaklink.harness.run.options import RunOptions
 from weaklink.systems.raft.node import RaftNode
+from weaklink.systems.raft.replicated_service import ReplicatedService
 
 PLAN = {"system": "raft", "workload": "register", "time_limit": "1s", "recovery_time": "0s"}
 REPLAYING = RunOptions(replay_failure=True)
@@ -46,6 +50,28 @@ def test_deterministic_failure_has_an_identical_replay(monkeypatch: pytest.Monke
     result = run_raft()
     assert result.replay and result.replay.status is ReplayStatus.IDENTICAL
     assert not any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in result.notes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_deterministic", [True, False])
+def test_recording_replaces_the_replay_only_if_it_repeats_the_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_deterministic: bool
+) -> None:
+    """The nodes' final states differ from each other, and perhaps between the runs."""
+    dump = ReplicatedService.dump
+    numbers = count()
+
+    def dump_with_flaw(node: ReplicatedService) -> NodeState:
+        flaw = node.node_id if is_deterministic else next(numbers)
+        return make_node_state(dump(node).log, {"flaw": flaw})
+
+    monkeypatch.setattr(ReplicatedService, "dump", dump_with_flaw)
+    monkeypatch.setattr("weaklink.harness.run.saving._render_report", lambda *_, **__: [])
+    replay = Mock(wraps=failure_replay.replay_failure)
+    monkeypatch.setattr(run, "replay_failure", replay)
+    result = run_raft(replace(REPLAYING, results_dir=tmp_path))
+    assert result.exit_code == EXIT_FAILED and result.replay
+    assert replay.called != is_deterministic
 
 
 @pytest.mark.slow
