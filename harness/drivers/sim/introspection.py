@@ -118,8 +118,7 @@ class _Part:
                 fields[name] = CollectionSize(len(value))
             else:
                 del fields[name]
-                has_fields = kind is _OBJECT or (kind is _DICT and len(value) > 0)
-                if has_fields and depth < MAX_FIELD_DEPTH:
+                if kind is not _IGNORED and depth < MAX_FIELD_DEPTH:
                     child_id = _join_path(*part_id, name), type(value) is dict
                     self.children.append((child_id, value))
         self._sizes = list(map(len, self._collections))
@@ -134,6 +133,7 @@ class _Part:
 
 
 FieldSnapshot = dict[_PartId, _Part]
+_EMPTY_DICT = _Part(("", True), {}, 0)  # About half of all parts are this.
 
 
 def snapshot_fields(machine: Any, earlier: FieldSnapshot) -> FieldSnapshot:
@@ -147,10 +147,14 @@ def snapshot_fields(machine: Any, earlier: FieldSnapshot) -> FieldSnapshot:
     for depth in range(MAX_FIELD_DEPTH + 1):
         children = []
         for part_id, obj in level:
+            is_dict = type(obj) is dict
+            if is_dict and not obj:
+                snapshot[part_id] = _EMPTY_DICT
+                continue
             if id(obj) in visited:
                 continue
             visited.add(id(obj))
-            attributes = _get_attributes(obj)
+            attributes = obj if is_dict else _get_attributes(obj)
             part = earlier.get(part_id)
             if part is None or not part.is_current(attributes, depth):
                 part = _Part(part_id, attributes, depth)
