@@ -182,7 +182,7 @@ class ValueFormatter:
     def format_state(self, fields: Mapping[str, object]) -> dict[str, str]:
         """Format the result of `NodeStateMachine.describe_state`."""
         return {
-            self.format(name): self.format(value, MAX_STATE_WIDTH, brief=True)
+            self._format_scalar(name): self.format(value, MAX_STATE_WIDTH, brief=True)
             for name, value in islice(fields.items(), MAX_STATE_FIELDS)
         }
 

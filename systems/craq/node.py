@@ -250,6 +250,10 @@ class CraqNode(ChainReplica):
             is_missing=not (self.is_synced or is_unused_spare),
         )
 
+    def get_log_position(self) -> int:
+        """Return the number of entries in the `dump`."""
+        return min(self.store.committed_seq, len(self.store.log))
+
     def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
         """Summarize the replica's chain and log, and its clean and dirty versions of `keys`."""
         fields: dict[str, object] = {

@@ -254,6 +254,10 @@ class ReplicatedService(NodeStateMachine):
         """Return the state machine's state."""
         return make_node_state([], self.machine.dump_state())
 
+    def get_log_position(self) -> int:
+        """Return the index of the last entry of the `dump`."""
+        return self.last_applied
+
     def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
         """Summarize the node's Raft state."""
         raft = self.raft

@@ -14,7 +14,11 @@ import msgspec
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.interfaces.state_machine import replica_group
+from weaklink.harness.interfaces.state_machine import (
+    NodeStateMachine,
+    dump_for_comparison,
+    replica_group,
+)
 from weaklink.harness.recording.recorded_steps import ValueFormatter
 
 MAX_DIFFERENCES = 3
@@ -40,6 +44,17 @@ class StateSample(NamedTuple):
     def state(self) -> tuple[object, ...]:
         """A value that is equal for replicas that agree."""
         return self.group, self.position, self.digest
+
+
+def sample_replica(time: Nanos, node: NodeId, machine: NodeStateMachine) -> StateSample | None:
+    """Summarize a running node's state, if it reports one.
+
+    Dumping a whole log is slow, so a bundled node has a method that returns only its position.
+    """
+    if hasattr(machine, "get_log_position") and (state := dump_for_comparison(machine)):
+        return make_sample(time, node, state)._replace(position=machine.get_log_position())
+    state = machine.dump()
+    return make_sample(time, node, state) if state else None
 
 
 def make_sample(time: Nanos, node: NodeId, state: NodeState) -> StateSample:

@@ -48,6 +48,7 @@ class FunctionProfiler:
         names = self._names
 
         def record_call(frame: FrameType, _event: str, _argument: Any) -> None:
+            frame.f_trace_lines = False
             name = names.get(id(frame.f_code))
             if name is None:
                 name = _system_function_name(frame)

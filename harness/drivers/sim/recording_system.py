@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InvariantViolationError
-from weaklink.harness.drivers.sim.divergence import StateSample, make_sample
+from weaklink.harness.drivers.sim.divergence import StateSample, sample_replica
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.drivers.sim.introspection import (
     FieldSnapshot,
@@ -164,8 +164,8 @@ class _StateRecorder:
         """Record a node's state after a step."""
         self._running[step.node] = machine
         self.states.append(StateRecord(step.time, step.node, self._describe(step.node), index))
-        if is_in_windows(step.time, self._scope.compared) and (dump := machine.dump()):
-            sample = make_sample(step.time, step.node, dump)
+        is_compared = is_in_windows(step.time, self._scope.compared)
+        if is_compared and (sample := sample_replica(step.time, step.node, machine)):
             previous = self._last_samples.get(step.node)
             self._last_samples[step.node] = sample
             if previous is None and step.kind != START:  # The state may be older than the step.

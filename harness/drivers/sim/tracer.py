@@ -19,6 +19,7 @@ from weaklink.harness.drivers.sim.divergence import (
     find_departure,
     find_first_conflict,
     make_sample,
+    sample_replica,
 )
 from weaklink.harness.drivers.sim.driver import SimRun, infrequent_gc
 from weaklink.harness.drivers.sim.options import SimOptions
@@ -64,8 +65,8 @@ def sample_until_divergence(
     def take_samples() -> None:
         first_new = len(samples)
         for name, machine in run.cluster.durable_machines().items():
-            if state := machine.dump():
-                samples.append(make_sample(run.time(), name, state))
+            if sample := sample_replica(run.time(), name, machine):
+                samples.append(sample)
         if run.time() >= end or conflicts.add(samples[first_new:]):
             raise StopReplay
 
