@@ -14,11 +14,7 @@ import msgspec
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.interfaces.state_machine import (
-    NodeStateMachine,
-    dump_for_comparison,
-    replica_group,
-)
+from weaklink.harness.interfaces.state_machine import NodeStateMachine, replica_group
 from weaklink.harness.recording.recorded_steps import ValueFormatter
 
 MAX_DIFFERENCES = 3
@@ -51,8 +47,9 @@ def sample_replica(time: Nanos, node: NodeId, machine: NodeStateMachine) -> Stat
 
     Dumping a whole log is slow, so a bundled node has a method that returns only its position.
     """
-    if hasattr(machine, "get_log_position") and (state := dump_for_comparison(machine)):
-        return make_sample(time, node, state)._replace(position=machine.get_log_position())
+    if hasattr(machine, "get_log_position") and hasattr(machine, "dump_without_log"):
+        sample = make_sample(time, node, machine.dump_without_log())
+        return sample._replace(position=machine.get_log_position())
     state = machine.dump()
     return make_sample(time, node, state) if state else None
 

@@ -11,6 +11,8 @@ from tests.support.browser import Browser
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import assemble_test, load_plan
 from weaklink.harness.cli.commands.report import regenerate_report
+from weaklink.harness.drivers.sim import tracer
+from weaklink.harness.drivers.sim.divergence import make_sample, sample_replica
 from weaklink.harness.drivers.sim.tracer import sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.recording.recording import load_recording
@@ -213,7 +215,16 @@ def test_report_leads_to_the_step_at_which_replicas_first_differed(
 @pytest.mark.parametrize(
     "system", [{"name": "zookeeper", "snapshot_every": 5, "keep_log": True}, {"name": "craq"}]
 )
-def test_replicas_that_only_lag_have_not_diverged(system: dict[str, Any]) -> None:
+def test_replicas_that_only_lag_have_not_diverged(
+    system: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def sample_and_compare_with_dump(time: int, node: str, machine: Any) -> Any:
+        sample = sample_replica(time, node, machine)
+        state = machine.dump()
+        assert sample == (state and make_sample(time, node, state))
+        return sample
+
+    monkeypatch.setattr(tracer, "sample_replica", sample_and_compare_with_dump)
     faults = [
         {"fault": "partition", "targets": ["n1"], "at": "600ms", "duration": "1s"},
         {"fault": "packet", "targets": "n1", "delay": "30ms", "at": "1s", "duration": "2s"},
