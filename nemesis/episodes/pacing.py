@@ -40,6 +40,8 @@ COOL_DOWN_TIMEOUT = 2 * SECOND
 # For how long a restarted majority serves before the other nodes return. A fault that is shorter
 # than this, and that another follows, gets only a few updates.
 BRIEF_SERVICE = 100 * MS
+# A system without failover serves at once during a fault, or not at all.
+NO_FAILOVER_TIMEOUT = SECOND
 MAX_HEAL_ATTEMPTS = 5
 
 IdleClients = Mapping[NodeId, slice]  # Which of the clients of each node must not send requests.
@@ -222,7 +224,9 @@ class EpisodePacer:
         if self._nodes_out.issuperset(self._system.nodes):
             return
         is_expected = self._expects_failover()
-        if not is_expected:
+        if not self._system.capabilities.fails_over:
+            timeout = NO_FAILOVER_TIMEOUT
+        elif not is_expected:
             timeout = MIN_RECOVERY_TIME
         elif self._has_missed_failover:
             timeout = min(timeout, self._ample_failover_time)

@@ -247,6 +247,22 @@ def test_workload_without_a_service_check_must_work_again_after_each_episode() -
 
 
 @plugin
+class DeclaresNoFailover(RaftStore):
+    def __init__(self, nodes: int) -> None:
+        super().__init__(nodes, RaftOptions())
+        self.capabilities = replace(self.capabilities, fails_over=False)
+
+
+@pytest.mark.parametrize(("system", "wait_s"), [("raft", 5), (f"{__name__}:DeclaresNoFailover", 1)])
+def test_visit_waits_only_briefly_for_a_system_that_never_fails_over(
+    system: str, wait_s: int
+) -> None:
+    _, history = run(make_plan(CRASH | {"targets": {"together": ["n1", "n2"]}}, system=system))
+    (crash,) = find_fault_intervals(history)
+    assert (crash.end - crash.start) // SECOND == wait_s
+
+
+@plugin
 class DivergesUntilRestart(RaftStore):
     """After its first restart, n2 reports other data. A second restart repairs it."""
 
