@@ -188,7 +188,8 @@ def _get_attributes(obj: Any) -> dict[Any, Any]:
     if isinstance(obj, Struct):  # Its `__dict__` has only caches.
         return structs.asdict(obj)
     if hasattr(obj, "__dict__"):
-        return vars(obj)
+        attributes: dict[str, Any] = vars(obj)
+        return attributes
     return {name: getattr(obj, name, None) for name in getattr(obj, "__slots__", ())}
 
 
