@@ -108,9 +108,9 @@ def test_user_code_returns_correct_verdicts(project: Path) -> None:
 def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> None:
     (project / "test_history.py").write_text(extract_example())
     code = """
-import sys, test_store
+import sys, test_history
 for late, verdict in ((False, "valid"), (True, "invalid")):
-    test_store.test_store(late, verdict)
+    test_history.test_store(late, verdict)
 heavy = {"numpy", "networkx", "matplotlib", "click", "rich"} & set(sys.modules)
 print(sorted(heavy), sorted(n for n in sys.modules if n.startswith(
     ("weaklink.harness.drivers.sim", "weaklink.harness.drivers.live", "weaklink.harness.run",
