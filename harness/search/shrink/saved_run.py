@@ -336,7 +336,7 @@ class _ShrinkSession:
         rate = self._measure_rate(shrunk)
         self._save_plan(shrunk, SHRUNK_PLAN_FILE, f"It failed in {rate} with other seeds.")
         save_measured_rate(self._run_dir / SHRUNK_PLAN_FILE, str(self._signature), rate)
-        subject = "it" if shown is shrunk else "a longer plan"
+        subject = "it" if shown is shrunk else "this plan"
         summary += f"; with other seeds, {subject} fails in {rate}"
         self._link_runs(outcome, shown, summary)
         return ShrinkResult(shrunk, is_minimal, outcome, rate, f"{summary}: {shrunk.path}")
