@@ -36,6 +36,8 @@ class Experiment(NamedTuple):
 EXPIRING_FIELD = f"HSET k f old; HEXPIRE k {LIFETIME_S} FIELDS 1 f"
 ONE_PENDING = "XADD k 1-1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >"
 EMPTY_GROUP = "XGROUP CREATE k g $ MKSTREAM"
+# Too many members for the compact encoding. Their scores are not in the order of their names.
+MIXED_SCORES = " ".join(f"{number * 37 % 500} m{number:03}" for number in range(500))
 LATE = ("late restart", "late replica")
 BOTH = ("restart", "replica")
 EXPERIMENTS = (
@@ -58,6 +60,7 @@ EXPERIMENTS = (
         ("rewrite",),
     ),
     Experiment("BITFIELD", "BITFIELD k OVERFLOW FAIL SET u8 0 300", "EXISTS k", BOTH),
+    Experiment("by name", f"ZADD k {MIXED_SCORES}; ZREMRANGEBYLEX k [m250 +", "ZCARD k", BOTH),
     Experiment("XAUTOCLAIM", f"{EMPTY_GROUP}; XAUTOCLAIM k g c 0 0", "XINFO GROUPS k", BOTH),
     Experiment("XCLAIM", f"{EMPTY_GROUP}; XCLAIM k g c 0 1-1", "XINFO GROUPS k", BOTH),
     Experiment(
