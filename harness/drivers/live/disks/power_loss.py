@@ -76,7 +76,7 @@ def apply_power_loss(
             ):
                 reordered_files += 1
                 torn_files += 1
-            elif _tear_file(current_path, synced_path, fraction):
+            elif _tear_file(current_path, synced_path, fraction, keeps_order=not reorders_pages):
                 torn_files += 1
         lost_files += 1
         lost_bytes += max(0, current_path.stat().st_size - synced_path.stat().st_size)
@@ -158,11 +158,14 @@ def list_regular_files(directory: Path) -> set[str]:
     return names
 
 
-def _tear_file(current: Path, synced: Path, fraction: float) -> bool:
+def _tear_file(current: Path, synced: Path, fraction: float, *, keeps_order: bool) -> bool:
     """Apply the first part of a file's unsynced changes to its synced copy, as a torn write does.
 
     That part ends at a sector boundary inside the changes, and `fraction` (0 to 1) selects which
     one. Returns False if there is no such boundary.
+
+    A file whose size has changed may have been truncated before it was written. Storage that
+    `keeps_order` then cannot have new bytes before the old ones that the truncation removed.
     """
     size = current.stat().st_size
     boundaries = []
@@ -174,6 +177,9 @@ def _tear_file(current: Path, synced: Path, fraction: float) -> bool:
                 boundaries.append(offset + start)
             if new[end - 1] != old[end - 1]:
                 changed_until = offset + end
+    synced_size = synced.stat().st_size
+    if keeps_order and size != synced_size:
+        boundaries = [boundary for boundary in boundaries if boundary >= synced_size]
     if not boundaries:
         return False
 

@@ -116,7 +116,7 @@ def test_torn_sparse_file_has_a_prefix_of_its_changes(tmp_path: Path, seeds: See
         boundaries = [
             at
             for at in range(SECTOR_BYTES, len(current), SECTOR_BYTES)
-            if current[at - 1] != old[at - 1] and current[at] != old[at]
+            if current[at - 1] != old[at - 1] and current[at] != old[at] and at >= len(expected)
         ]
         fraction = rng.random()
         if boundaries:
@@ -124,6 +124,28 @@ def test_torn_sparse_file_has_a_prefix_of_its_changes(tmp_path: Path, seeds: See
             expected = current[:boundary] + expected[boundary:]
         apply_power_loss(paths[0].parent, paths[1].parent, True, fraction)
         assert paths[1].read_bytes() == expected
+
+
+def test_ordered_tear_of_a_repaired_log_never_revives_its_removed_tail(
+    tmp_path: Path, seeds: Seeds
+) -> None:
+    for seed in seeds(50):
+        rng = Random(seed)
+        synced = b"a" * rng.randrange(1, 3_000)
+        current = synced[: rng.randrange(len(synced))] + b"b" * rng.randrange(3_000)
+        paths = [tmp_path / "current/log", tmp_path / "synced/log"]
+        for path, data in zip(paths, (current, synced), strict=True):
+            write_sparse(path, len(data), {0: data})
+        apply_power_loss(paths[0].parent, paths[1].parent, True, rng.random())
+        survivor = paths[1].read_bytes()
+        assert survivor == synced or current.startswith(survivor)
+
+
+def test_ordered_tear_can_split_an_overwrite(tmp_path: Path) -> None:
+    for name, byte in (("current", b"b"), ("synced", b"a")):
+        write_sparse(tmp_path / name / "page", 1024, {0: byte * 1024})
+    apply_power_loss(tmp_path / "current", tmp_path / "synced", True)
+    assert (tmp_path / "synced/page").read_bytes() == b"b" * 512 + b"a" * 512
 
 
 def tear(directory: Path, synced: bytes, current: bytes, fraction: float) -> tuple[bytes, bool]:
