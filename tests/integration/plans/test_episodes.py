@@ -13,6 +13,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.episode_stage import MAX_PENDING_READS
+from weaklink.harness.build.generators import GeneratorBuilder
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import RunStage
 from weaklink.harness.interfaces.system import plugin
@@ -339,6 +340,23 @@ def test_service_check_that_leaves_the_data_alone_counts_towards_the_final_delay
     last_update = ledger.select(RunStage.WORKLOAD)[-1].call.invoke.time
     assert first_read - last_update >= 5 * SECOND
     assert (first_read - last_check < 5 * SECOND) == counts_check
+
+
+@pytest.mark.live
+@pytest.mark.parametrize(("workload", "waits"), [("register", False), ("total-queue", True)])
+def test_live_run_waits_for_final_reads_only_if_its_checkers_need_them(
+    workload: str, waits: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delays = []
+    choose_delay = GeneratorBuilder._choose_final_read_delay
+
+    def record_delay(builder: GeneratorBuilder, check: Any, _check_start: int) -> int:
+        delays.append(choose_delay(builder, check, builder._runner.now))  # As after no time.
+        return 0
+
+    monkeypatch.setattr(GeneratorBuilder, "_choose_final_read_delay", record_delay)
+    run(make_plan(PAUSE, driver="live", workload=workload))
+    assert delays == [5 * SECOND if waits else 0]
 
 
 TIMED_CRASH = CRASH | {"label": "crash", "at": "300ms"}
