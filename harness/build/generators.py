@@ -271,7 +271,7 @@ class GeneratorBuilder:
 
         The last episode has shown that the system has recovered. The time of a service check that
         leaves the workload's data alone therefore counts towards the default delay. A live run
-        needs none if its checkers judge a read at any time.
+        needs none if its checkers do not depend on final reads.
         """
         plan = self._plan
         if not plan.has_episodes or plan.recovery_time is not None:

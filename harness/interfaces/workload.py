@@ -132,7 +132,7 @@ class Workload(Struct, frozen=True):
 
     @property
     def needs_final_reads(self) -> bool:
-        """Whether the checkers can judge a history only after the system has come to rest."""
+        """Whether the checkers need reads from a system that has come to rest."""
         return not (self.supports_op_list or self.judges_checkpoints)
 
     def for_system(

@@ -67,7 +67,7 @@ from weaklink.harness.search.standard_tests import StandardTests
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
-MIN_TIME_PER_RUN = 2 * SHORTEST_LIVE_RUN  # With the start and the end of its cluster.
+MIN_TIME_PER_RUN = 2 * SHORTEST_LIVE_RUN  # Includes starting and stopping the cluster.
 # The errors with which a program may react to settings that it cannot use.
 _REFUSAL_CODES = frozenset(
     {
