@@ -167,6 +167,7 @@ class PlanFileTally(Struct, omit_defaults=True):
         decided: The number of runs of each configuration that passed or had a violation.
         occurrences: The circumstances of the runs with each violation, with the keys of `failed`.
         build: The commit and the digest of the last of those runs.
+        outgrown: What each entry had seen, by its signature, if these runs clearly differ from it.
     """
 
     reasons: dict[str, str] = {}
@@ -176,6 +177,7 @@ class PlanFileTally(Struct, omit_defaults=True):
     decided: dict[str, RunCount] = {}
     occurrences: dict[str, dict[str, Occurrences]] = {}
     build: ProgramBuild = ProgramBuild()
+    outgrown: dict[str, tuple[Occurrences, ...]] = {}
 
     def add(self, later: PlanFileTally) -> None:
         """Add the runs of a later tally, whose entries replace the earlier ones."""
@@ -186,6 +188,7 @@ class PlanFileTally(Struct, omit_defaults=True):
             self.failed[signature] = _add_counts(self.failed.get(signature, {}), counts)
         self.decided = _add_counts(self.decided, later.decided)
         self.build = later.build or self.build
+        self.outgrown |= later.outgrown
         for signature, by_configuration in later.occurrences.items():
             known = self.occurrences.setdefault(signature, {})
             for name, added in by_configuration.items():

@@ -165,9 +165,7 @@ def _migrate_entry(entry: CampaignFailure, listed: Collection[CellFailure]) -> C
 
 def _is_outdated(entry: CampaignFailure, runs: PlanFileTally | None) -> bool:
     """Return whether an entry did not cover some `runs`, rather than being written after them."""
-    if runs is None or not entry.seen or entry.signature not in runs.reasons:
-        return False
-    return any(seen not in entry.seen for seen in runs.list_occurrences(entry.signature))
+    return runs is not None and runs.outgrown.get(entry.signature) == entry.seen
 
 
 def create_entry(

@@ -136,11 +136,17 @@ class CampaignAcceptances:
         return tally
 
     def compare(self, tallies: Mapping[str, PlanFileTally]) -> Iterator[AcceptanceComparison]:
-        """Yield each difference between an entry and the campaign's `tallies`, by scope key."""
+        """Yield each difference between an entry and the campaign's `tallies`, by scope key.
+
+        A clear one is also recorded in its tally, so that `weaklink accept` replaces that entry.
+        """
         for scope, entries in self._by_scope.items():
             for signature, runs in entries.runs.items():
                 entry = entries.valid[signature]
-                is_changed, note = _compare_entry(entry, signature, tallies[scope.key])
+                tally = tallies[scope.key]
+                is_changed, note = _compare_entry(entry, signature, tally)
+                if is_changed:
+                    tally.outgrown[signature] = entry.seen
                 if note:
                     ranked = sorted(
                         runs,

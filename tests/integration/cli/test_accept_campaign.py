@@ -438,6 +438,19 @@ def test_same_symptom_in_other_circumstances_is_new_until_it_is_accepted_again(
 
 
 @pytest.mark.usefixtures("accepted_at_cache")
+def test_accepting_a_new_finding_keeps_the_entry_of_the_one_beside_it(
+    checks: dict[str, CheckResult],
+) -> None:
+    (old,) = load_accepted(ACCEPTED_FILE).campaign_failures
+    findings = (*checks["data"].findings, Finding("new", "the new bug"))
+    checks["data"] = replace(checks["data"], findings=findings)
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 1
+    assert main(["accept", "a.yaml", "--reason", "Issue 8"]) == 0
+    kept, added = load_accepted(ACCEPTED_FILE).campaign_failures
+    assert (kept, added.signature) == (old, "toy: data: new")
+
+
+@pytest.mark.usefixtures("accepted_at_cache")
 def test_one_run_in_other_circumstances_is_saved_but_stays_accepted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -504,6 +517,17 @@ def test_short_search_is_continued_and_only_its_own_checks_other_signatures_are_
     output = capsys.readouterr().out
     assert "still new  toy: data: alone" in output and "still new  toy: other: beside" in output
     assert load_triage(Path("results")) == triage
+
+
+def test_failure_that_was_accepted_again_with_further_runs_is_no_longer_new(
+    further_runs: list[dict[str, CheckResult]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
+    for node in ("cache1", "db1"):
+        further_runs[:] = [{"data": violate_at(node)}] * 100
+        assert not run_night().passed
+        assert main(["accept", "a.yaml", "--reason", node]) == 0
+    assert main(["accept", "a.yaml"]) == 0
 
 
 def test_runs_of_other_programs_are_not_accepted(
