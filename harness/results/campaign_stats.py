@@ -266,9 +266,10 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         merge_coverage(self.assertion_coverage, run.assertion_coverage)
         for code in {str(gap.code) for gap in run.evidence.gaps}:
             self.gaps[code] = self.gaps.get(code, 0) + 1
-        configurations = (
-            {} if is_replay_command(run.reproduce) else {describe_configuration(run): 1}
-        )
+        # The command of a generated live run names the plan in its own directory.
+        is_original = bool(directory) and find_repeated_directory(run.reproduce) == directory
+        is_sample = is_original or not is_replay_command(run.reproduce)
+        configurations = {describe_configuration(run): 1} if is_sample else {}
         for name in configurations:
             self.passed.setdefault(name, 0)  # The entry also shows that the configuration ran.
             if run.exit_code == EXIT_OK:

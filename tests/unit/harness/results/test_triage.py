@@ -13,6 +13,7 @@ import pytest
 from weaklink.harness.plan.migration import FORMAT_VERSION
 from weaklink.harness.results.campaign_stats import TALLIES_DIRECTORY, RunTally, SavedRunSummary
 from weaklink.harness.results.failure_db import prune_old_results
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.run_directory import format_directory_name, write_json
 from weaklink.harness.results.triage import FAILURES_FILE, FailureGroup, load_triage
 
@@ -85,6 +86,26 @@ def write_campaign(
 
 def find_group(results: Path, name: str = LOST) -> FailureGroup:
     return next(group for group in load_triage(results).groups if group.signature == name)
+
+
+def test_generated_live_run_counts_although_its_command_names_its_own_directory(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / TALLIES_DIRECTORY).mkdir()
+    for night, failure in enumerate([PASS, LOST, PASS]):
+        started = hours_after_start(24 * night)
+        run = SavedRunSummary("fuzz-a", driver="live", exit_code=int(bool(failure)))
+        run.build = ProgramBuild("abc"[night] * 40)
+        directory = ""
+        if failure:
+            directory = f"fuzz-a/{format_directory_name(started)}"
+            run.reproduce = f"weaklink run results/{directory}/plan.yaml --seed 1"
+        tally = RunTally(started, started, campaigns=["fuzz"])
+        tally.add_run(run, started, directory, failure)
+        write_json(tmp_path / TALLIES_DIRECTORY / f"{night}.json", tally)
+    group = find_group(tmp_path)
+    assert group.origin and group.origin.commit_range == ("a" * 9, "b" * 9)
+    assert group.state == "not seen"
 
 
 FAILS_OFTEN = {LOST: 10, PASS: 90}
