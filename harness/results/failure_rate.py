@@ -14,6 +14,11 @@ from weaklink.harness.base.text import pluralize
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.campaign_stats import RunCount, SavedRunSummary
+from weaklink.harness.results.former_signatures import (
+    FORMAT_WITH_FILE_NAMES,
+    as_program_signature,
+    migrate_signature,
+)
 from weaklink.harness.results.lookup import find_results_directory
 from weaklink.harness.results.run_directory import (
     RESULTS_FILE,
@@ -94,11 +99,17 @@ def count_earlier_runs(run_dir: Path) -> FailureRate:
     run = safe_read_json(run_dir / RESULTS_FILE, SavedRunSummary)
     configuration = campaign_stats.describe_configuration(run)
     name = "/".join(run_dir.resolve().parts[-2:])
-    for campaign in campaign_stats.load_tallies(results_dir).values():
+    is_generated = run.plan.startswith(campaign_stats.FUZZ_PLAN_PREFIX)
+    has_own_plan = is_generated or campaign_stats.is_replay_command(run.reproduce)
+    campaigns = campaign_stats.load_tallies(results_dir).values()
+    signature = run.signature
+    if run.format_version == FORMAT_WITH_FILE_NAMES:
+        signature = migrate_signature(signature, campaign_stats.list_program_names(campaigns))
+    for campaign in campaigns:
         if name in campaign.directories:
-            stats = campaign.failures.get(run.signature)
+            stats = campaign.failures.get(signature)
             failed = 1
-            if stats and not run.plan.startswith(campaign_stats.FUZZ_PLAN_PREFIX):
+            if stats and not has_own_plan:
                 failed = stats.configurations.get(configuration) or 1
             return FailureRate(failed, failed + campaign.passed.get(configuration, 0))
 
@@ -145,7 +156,9 @@ def find_repeated_run(run_dir: Path) -> Path | None:
         return None
     original = safe_read_json(original_dir / RESULTS_FILE, SavedRunSummary)
     is_unchanged = campaign_stats.describe_configuration(run) == _describe_saved_plan(original)
-    return original_dir if is_unchanged and run.signature == original.signature else None
+    # Both ran the same system, but format 1 gave a program another name.
+    is_same = as_program_signature(run.signature) == as_program_signature(original.signature)
+    return original_dir if is_unchanged and is_same else None
 
 
 def _describe_saved_plan(run: SavedRunSummary) -> str:

@@ -16,10 +16,12 @@ import weaklink
 from tests.support.paths import DATA
 from weaklink.harness.check.accepted_failures import name_subject
 from weaklink.harness.cli.main import main
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results import failure_db
 from weaklink.harness.results.triage import FailureGroup, load_triage
 from weaklink.harness.search.accepted_file import load_accepted
+from weaklink.harness.search.verify import load_saved_failure
 
 RESULTS = Path("results")
 SYMPTOM = 'linearizable: real-time-conflict(operation="read", outcome="ok")'
@@ -63,6 +65,15 @@ def test_stored_failure_keeps_its_history_its_issue_and_its_example() -> None:
     rename_program()
     assert main(["run", "store.yaml"]) == 1
     assert load_only_group().runs == group.runs + 1
+
+
+@pytest.mark.live
+def test_retry_of_a_stored_failure_is_verified_like_its_original() -> None:
+    original_dir = min((RESULTS / "store").iterdir())
+    Path("store.accepted.yaml").unlink()
+    retry, *_ = weaklink.chaos("store.yaml", max_time="1ms", jobs=1).runs
+    assert retry.directory
+    assert load_saved_failure(retry.directory, PlanOverrides()).run_dir == original_dir
 
 
 @pytest.mark.live
