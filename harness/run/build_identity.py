@@ -32,7 +32,8 @@ from weaklink.harness.results.program_build import ProgramBuild
 
 _GIT_TIMEOUT_S = 10
 _COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
-_IMPORT = re.compile(rb"(?m)^[ \t]*(?:from|import)[ \t]+(\w+)")
+_IMPORT = re.compile(rb"(?m)^[ \t]*(?:from[ \t]+(\w+)|import[ \t]+([\w., \t]+))")
+_FIRST_WORDS = re.compile(rb"(?:^|,)[ \t]*(\w+)")
 
 
 def identify_build(plan: Plan, test: RunnableTest) -> ProgramBuild:
@@ -112,14 +113,21 @@ def _add_imported_modules(programs: Iterable[Path]) -> list[Path]:
         if path.suffix != ".py" or not os.path.isfile(path):
             continue
         with suppress(OSError):
-            for name in _IMPORT.findall(path.read_bytes()):
-                package = path.with_name(name.decode())
+            for name in _list_imported_names(path.read_bytes()):
+                package = path.with_name(name)
                 module = package.with_suffix(".py")
                 if module.is_file() and module not in paths:
                     paths.append(module)
                 elif package.is_dir() and package not in paths:
                     paths.append(package)
     return paths
+
+
+def _list_imported_names(source: bytes) -> Iterator[str]:
+    """Yield the top-level name of each module that Python source imports."""
+    for from_name, import_list in _IMPORT.findall(source):
+        for name in _FIRST_WORDS.findall(from_name or import_list):
+            yield name.decode()
 
 
 def _hash_package(directory: Path) -> str:

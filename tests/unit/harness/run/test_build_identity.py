@@ -50,8 +50,11 @@ def test_digest_depends_on_the_contents_of_a_program_and_not_on_its_name() -> No
     assert rebuilt.programs["kv"] != first.programs["kv"]
 
 
-def test_digest_covers_the_modules_that_a_script_imports() -> None:
-    Path("server.py").write_text("import os\nfrom log import append\n")
+@pytest.mark.parametrize(
+    "source", ["import os\nfrom log import append, unrelated\n", "import os.path as path, log\n"]
+)
+def test_digest_covers_the_modules_that_a_script_imports(source: str) -> None:
+    Path("server.py").write_text(source)
     Path("log.py").write_text("import server\n")
     first = identify_command("python3", "server.py")
 
