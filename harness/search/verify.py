@@ -75,7 +75,6 @@ _SHELL_ERRORS = (126, 127)  # A command is not executable, or was not found.
 # Another commit would have these errors too, such as a version that cannot be installed.
 _MACHINE_ERRORS = (
     ErrorCode.INSTALL_FAILED,
-    ErrorCode.BUILD_FAILED,
     ErrorCode.NAMESPACES_UNAVAILABLE,
     ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
     ErrorCode.DISK_FAULTS_UNAVAILABLE,
@@ -265,6 +264,8 @@ def _is_caused_by_build(error: UserError, plan_file: Path, overrides: PlanOverri
 def _is_machine_error(error: ErrorInfo) -> bool:
     if error.code == ErrorCode.DEPENDENCY_MISSING:
         return "program" not in error.fields  # A commit that does not build may lack its program.
+    if error.code == ErrorCode.BUILD_FAILED:
+        return "log_tail" not in error.fields  # That is the log of a container image's build.
     return error.code in _MACHINE_ERRORS
 
 

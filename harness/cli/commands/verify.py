@@ -141,7 +141,11 @@ def _explain_result(
     evidence = _describe_progress(result.progress)
     match result.verdict:
         case FixVerdict.FIXED:
-            return {"Before": f"failed in {failure.rate}", "Now": evidence}
+            return {
+                "Before": f"failed in {failure.rate}",
+                "Now": evidence,
+                "Triage": "unchanged until you repeat the search with this build",
+            }
         case FixVerdict.STILL_FAILING:
             return {"Reason": f"it occurred again after {pluralize(result.run_count, 'run')}"}
         case FixVerdict.MACHINE_ERROR:

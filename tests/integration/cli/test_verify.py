@@ -142,6 +142,10 @@ class FakeBuild:
         }
         missing = InfrastructureError("no such version", code=ErrorCode.INSTALL_FAILED)
         self._results["not installed"] = replace(self._results["error"], error=missing.info)
+        image = InfrastructureError("no image", code=ErrorCode.BUILD_FAILED, log_tail="a typo")
+        self._results["no image"] = replace(self._results["error"], error=image.info)
+        helper = InfrastructureError("no helper", code=ErrorCode.BUILD_FAILED)
+        self._results["no helper"] = replace(self._results["error"], error=helper.info)
         self._script: Script = lambda plan, number: "passes"
         self.runs: list[Plan] = []
         monkeypatch.setattr(campaign, "run_catching_errors", self._run)
@@ -249,9 +253,14 @@ def test_mistake_on_the_command_line_aborts_a_bisection(
     assert build.verify(always("passes"), *options) == EXIT_USAGE
 
 
-def test_version_that_cannot_be_installed_aborts_a_bisection(build: FakeBuild) -> None:
-    assert build.verify(always("not installed")) == EXIT_ERROR
+@pytest.mark.parametrize("result", ["not installed", "no helper"])
+def test_problem_of_the_machine_aborts_a_bisection(build: FakeBuild, result: str) -> None:
+    assert build.verify(always(result)) == EXIT_ERROR
     assert len(build.runs) == 1
+
+
+def test_commit_whose_container_image_does_not_build_is_skipped(build: FakeBuild) -> None:
+    assert build.verify(always("no image")) == EXIT_CANNOT_TELL
 
 
 def test_missing_or_damaged_run_aborts_a_bisection(build: FakeBuild) -> None:
