@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import cycle
 
-from msgspec import Struct, json
+from msgspec import Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
@@ -13,7 +13,13 @@ from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.build.state_rounds import make_trial_settings
 from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
-from weaklink.harness.generator.script import EventTap, Script, ScriptRunner, record_event
+from weaklink.harness.generator.script import (
+    EventTap,
+    Script,
+    ScriptRunner,
+    record_event,
+    record_struct,
+)
 from weaklink.harness.generator.work_limits import limit_pending
 from weaklink.harness.history.op import EVENT_LIMIT_F, WATCH, Op
 from weaklink.harness.interfaces.driver import (
@@ -138,14 +144,14 @@ class EpisodeStage:
                 return
             if plan.episode_deadline is not None and elapsed > plan.episode_deadline:
                 return
-            yield _record(
+            yield record_struct(
                 EPISODE_START_F, EpisodeStart(visit.name, visit.target_text, number, len(visits))
             )
             if self._built.workload.rounds:
                 outcome = yield from self._run_round(visit)
             else:
                 outcome = yield from self._run_visit(visit)
-            yield _record(EPISODE_END_F, outcome)
+            yield record_struct(EPISODE_END_F, outcome)
             if self._built.workload.rounds and self._built.workload.rounds.is_blocked:
                 return
             is_settled = outcome.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
@@ -235,7 +241,3 @@ class EpisodeStage:
             return ReplicaOutcome.NOT_COMPARED
         answer = yield from self._runner.ask_driver(CheckReplicasCommand(), *_REPLICA_OUTCOMES)
         return _REPLICA_OUTCOMES[answer.value]
-
-
-def _record(f: str, value: Struct) -> gen.Generator:
-    return record_event(f, json.decode(json.encode(value)))

@@ -5,8 +5,6 @@ from __future__ import annotations
 from itertools import chain, count
 from typing import Any
 
-from msgspec import json
-
 from weaklink.checker.interface import OnlineChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -24,6 +22,7 @@ from weaklink.harness.generator.script import (
     Script,
     ScriptRunner,
     record_event,
+    record_struct,
     tell_driver,
 )
 from weaklink.harness.generator.work_limits import (
@@ -313,7 +312,7 @@ class GeneratorBuilder:
         return record_event(STAGE_F, stage.value)
 
     def _record_report(self) -> gen.Generator:
-        return record_event(SERVICE_REPORT_F, json.decode(json.encode(self._report)))
+        return record_struct(SERVICE_REPORT_F, self._report)
 
     def _create_service_check(self) -> ServiceCheck | None:
         built = self._built

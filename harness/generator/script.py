@@ -6,7 +6,7 @@ import collections.abc
 from collections.abc import Callable
 from typing import TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
@@ -96,6 +96,11 @@ def tell_driver(command: DriverCommand) -> Generator:
 def record_event(f: str, value: object) -> Generator:
     """Add an observation to the history."""
     return _Instruction(Op(-1, -1, NEMESIS, RECORD, f, value))
+
+
+def record_struct(f: str, value: Struct) -> Generator:
+    """Add an observation whose value is a struct, in the form that a saved history gives it."""
+    return record_event(f, json.decode(json.encode(value)))
 
 
 def replace_clients() -> Generator:

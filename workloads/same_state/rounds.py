@@ -8,12 +8,11 @@ from itertools import count
 from random import Random
 from typing import NamedTuple
 
-from msgspec import Struct, json
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.generator.script import Script, record_event
+from weaklink.harness.generator.script import Script, record_struct
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.same_state import (
@@ -97,9 +96,8 @@ class StateRounds:
         self._has_started = False
         self._blocked_rounds = 0
         self._reported: set[tuple[str, str | None]] = set()  # Each part with its cause.
-        self._triggers: set[tuple[str, str]] = (
-            set()
-        )  # Each part with a request that makes it differ.
+        # Each part with a request that makes it differ.
+        self._triggers: set[tuple[str, str]] = set()
 
     @property
     def is_blocked(self) -> bool:
@@ -155,7 +153,7 @@ class StateRounds:
 
     def _record_round(self, summary: RoundSummary) -> gen.Generator:
         self._blocked_rounds = self._blocked_rounds + 1 if summary.obstacle else 0
-        return _record(ROUND_F, summary)
+        return record_struct(ROUND_F, summary)
 
     def _find_causes(
         self,
@@ -259,7 +257,7 @@ class StateRounds:
             ops=tuple(call.invoke.index for call in case.calls),
             cause=cause,
         )
-        yield _record(DIFFERENCE_F, difference)
+        yield record_struct(DIFFERENCE_F, difference)
 
 
 def _list_differences(cases: Sequence[SentCase]) -> Iterator[_Found]:
@@ -300,7 +298,3 @@ class _RepeatedVisit:
     def __call__(self) -> Script[bool]:
         self.has_recovered = yield from self._visit()
         return self.has_recovered
-
-
-def _record(f: str, value: Struct) -> gen.Generator:
-    return record_event(f, json.decode(json.encode(value)))
