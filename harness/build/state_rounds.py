@@ -36,6 +36,6 @@ def repeat_rounds(built: BuiltPlan, runner: ScriptRunner, watcher: WorkloadWatch
     """Compare only the replicas, until the time limit of a plan without faults."""
     settings = make_trial_settings(built, runner, watcher)
     deadline = runner.now + built.plan.time_limit
-    while runner.now < deadline:
+    while runner.now < deadline and not built.workload.rounds.is_blocked:
         yield from built.workload.rounds.run_round(settings, None)
         yield gen.sleep(POLL_INTERVAL)  # A round that fails may take no time.

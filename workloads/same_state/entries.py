@@ -67,7 +67,8 @@ def _list_own_fields(element: Any) -> Iterator[Any]:
 def split_states(states: Mapping[NodeId, NodeState], numbers: Collection[int]) -> Copies:
     """Return each node's entries, completed by those of one node from each other replica group.
 
-    A case may thus span shards, and move between them.
+    A case may thus span shards, and move between them. If several groups have different entries at
+    one path, the later ones get their group's name, so that none hides another.
     """
     dumps = {state.digest: state.state for state in states.values()}
     by_digest = {digest: split_dump(dump, numbers) for digest, dump in dumps.items()}
@@ -78,11 +79,19 @@ def split_states(states: Mapping[NodeId, NodeState], numbers: Collection[int]) -
     copies: Copies = {}
     for node, state in states.items():
         cases: dict[int, Entries] = {}
-        for source in {**first_nodes, state.group: node}.values():
+        for group, source in {**first_nodes, state.group: node}.items():
             for number, entries in by_digest[states[source].digest].items():
-                cases[number] = {**cases.get(number, {}), **entries}
+                cases[number] = _merge_entries(cases.get(number, {}), entries, group)
         copies[node] = cases
     return copies
+
+
+def _merge_entries(earlier: Entries, entries: Entries, group: str) -> Entries:
+    merged = dict(earlier)
+    for path, entry in entries.items():
+        if merged.setdefault(path, entry) != entry:
+            merged[f"{path} in {group}"] = entry
+    return merged
 
 
 def list_changed_paths(expected: Entries, actual: Entries) -> list[str]:

@@ -22,7 +22,7 @@ from weaklink.harness.interfaces.same_state import DIFFERENCE_F
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
-from weaklink.workloads.same_state.entries import split_dump, split_states
+from weaklink.workloads.same_state.entries import Copies, split_dump, split_states
 from weaklink.workloads.same_state.shrinking import shrink_case
 
 STORE = f"{JournaledStore.__module__}:{JournaledStore.__name__}"
@@ -104,8 +104,9 @@ def test_replicas_are_compared_without_any_fault() -> None:
     assert list_causes(outcome) == {("b{case}", "push"): [("push", 3)]}
 
 
-def test_run_ends_once_its_rounds_compare_nothing() -> None:
-    outcome = check({"defects": ["opaque"]}, time_limit="1m")
+@pytest.mark.parametrize("faults", [[CRASH], []])
+def test_run_ends_once_its_rounds_compare_nothing(faults: list[Any]) -> None:
+    outcome = check({"defects": ["opaque"]}, time_limit="1m", nemesis=faults)
     assert (outcome.verdict, outcome.data["rounds"]) == ("unknown", 2)
 
 
@@ -191,6 +192,21 @@ def test_case_may_move_between_shards() -> None:
         return split_states(states, [FIRST])
 
     assert split({f"k{FIRST}": 1}, {}) == split({}, {f"k{FIRST}": 1}) != split({}, {})
+
+
+@pytest.mark.parametrize("group", ["a", "b"])
+def test_entries_at_one_path_are_compared_in_every_shard(group: str) -> None:
+    def split(value: str) -> Copies:
+        states = {
+            "n1": NodeState([], {"rows": [[FIRST, "a"]]}, "a", "a"),
+            "n2": NodeState([], {"rows": [[FIRST, "b"]]}, "b", "b"),
+            "n3": NodeState([], {"rows": [[FIRST, value]]}, value, group),
+        }
+        return split_states(states, [FIRST])
+
+    agreeing = split(group)
+    assert agreeing["n1"] == agreeing["n2"] == agreeing["n3"]
+    assert split("wrong")["n3"] != agreeing["n3"]
 
 
 def shrink(
