@@ -129,6 +129,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
             options.executor.select_shard(count(self._first_seed + SEED_OFFSET)),
         )
         self._has_default_time = options.has_default_time
+        if self._has_default_time:
+            self.min_runs = max(1, len(self._standard_tests.plans))
         self._started_plans: set[str] = set()
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
@@ -235,7 +237,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
                 self._not_run.discard(base_index)
                 self._runs_by_plan[base_index] += 1
             if plan.has_standard_test:
-                self._assess_standard_test(result)
+                self._assess_standard_test(plan, result)
             if not (plan.has_standard_test and result.exit_code == EXIT_UNKNOWN):  # It has a gap.
                 self._verdicts[base_index].add(result)
             self._evidence.add(self.plans[base_index], result)
@@ -251,8 +253,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
                 self._experience[system] = self._experience[system].with_run(result)
         return RunAssessment(replace(result, fault_overlaps=frozenset()), settings=settings)
 
-    def _assess_standard_test(self, result: RunResult) -> None:
-        self._standard_tests.add(result)
+    def _assess_standard_test(self, plan: Plan, result: RunResult) -> None:
+        self._standard_tests.add(plan, result)
         if self._has_default_time:
             self._unspent_time = self._max_time
 

@@ -14,6 +14,7 @@ from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.random_plans import generate_standard_plan
 
 _TIME_REMEDY = "Increase --max-time, or omit it: the default time begins after the standard test."
+_Problem = tuple[str, str]  # What a test lacks, and the remedy.
 
 
 class StandardTests:
@@ -34,7 +35,7 @@ class StandardTests:
 
     def __init__(self, base_plans: Sequence[Plan], seeds: Mapping[int, int]) -> None:
         self.plans: dict[int, Plan] = {}
-        self._results: dict[int, RunResult] = {}
+        self._problems: dict[int, _Problem | None] = {}  # Of the tests that have run.
         covered = set()
         for index in sorted(seeds, key=lambda index: _rank(base_plans[index])):
             base = base_plans[index]
@@ -47,14 +48,14 @@ class StandardTests:
                 self.plans[seed] = plan
                 covered.add(subject)
 
-    def add(self, result: RunResult) -> None:
-        """Note the result of one of the tests."""
-        self._results[result.seed] = result
+    def add(self, plan: Plan, result: RunResult) -> None:
+        """Note the result of one of the tests. `plan` has the deadline with which it ran."""
+        self._problems[plan.seed] = _describe_problem(plan, result)
 
     def find_gaps(self) -> Iterator[Gap]:
         """Yield a gap for each test that neither passed as a whole, nor failed."""
         for seed, plan in self.plans.items():
-            if problem := _describe_problem(self._results.get(seed)):
+            if problem := self._problems.get(seed, ("did not run", _TIME_REMEDY)):
                 text, remedy = problem
                 message = f"the standard test of {plan.name} {text}"
                 gap = Gap(GapCode.STANDARD_TEST_INCOMPLETE, message, remedy)
@@ -66,14 +67,14 @@ def _rank(base: Plan) -> tuple[int, bool]:
     return -base.nodes, ResolvedPlan(base).workload.needs_final_reads
 
 
-def _describe_problem(result: RunResult | None) -> tuple[str, str] | None:
-    """Return what a test lacks and the remedy, or None. `result` is None if it did not run."""
-    if result is None:
-        return "did not run", _TIME_REMEDY
+def _describe_problem(plan: Plan, result: RunResult) -> _Problem | None:
+    """Return what a test lacks, if anything. A failure may end it early, even an accepted one."""
     if result.exit_code == EXIT_UNKNOWN:
         remedy = result.remedy or "Resolve the unknown verdict of this run:"
         return f"was unknown: {result.summary}", f"{remedy}\n{result.reproduce}"
     episodes = result.episodes
-    if result.exit_code == EXIT_OK and not episodes.is_complete:
+    is_late = plan.episode_deadline is not None and episodes.duration >= plan.episode_deadline
+    needed_more_time = result.exit_code == EXIT_OK or (is_late and bool(result.accepted_reason))
+    if needed_more_time and not episodes.is_complete:
         return f"had time for only {episodes.finished} of {episodes.planned} episodes", _TIME_REMEDY
     return None

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import weaklink
 from tests.unit.harness.search.random_plans.test_live_plans import UndeclaredStore
@@ -24,6 +25,8 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.search.base_plans import load_base_plans
+from weaklink.harness.search.campaign_acceptances import CampaignAcceptances
+from weaklink.harness.search.failures import SavedExample
 from weaklink.harness.search.random_plans import choose_base_index, select_base_plans
 from weaklink.harness.search.standard_tests import StandardTests
 from weaklink.nemesis.recorded.episodes import EpisodeTotals
@@ -111,7 +114,24 @@ def test_standard_test_must_pass_as_a_whole_or_fail(
 ) -> None:
     tests = make_tests()
     assert [gap.code for gap in tests.find_gaps()] == [GapCode.STANDARD_TEST_INCOMPLETE]
-    tests.add(make_result(tests.plans[0], exit_code, finished))
+    tests.add(tests.plans[0], make_result(tests.plans[0], exit_code, finished))
+    assert bool(list(tests.find_gaps())) == is_gap
+
+
+@pytest.mark.parametrize(
+    ("deadline", "is_gap"), [(10 * SECOND, True), (60 * SECOND, False), (None, False)]
+)
+def test_accepted_failure_does_not_excuse_a_lack_of_time(
+    deadline: int | None, is_gap: bool
+) -> None:
+    tests = make_tests()
+    plan = replace(tests.plans[0], episode_deadline=deadline)
+    result = replace(
+        make_result(plan, EXIT_FAILED, 3),
+        episodes=EpisodeTotals(3, planned=20, duration=11 * SECOND),
+        accepted_reason="It is known.",
+    )
+    tests.add(plan, result)
     assert bool(list(tests.find_gaps())) == is_gap
 
 
@@ -154,3 +174,18 @@ def test_search_that_is_too_short_for_the_standard_test_ends_in_time_as_unknown(
     assert standard.episode_deadline == 30 * SECOND
     assert result.exit_code == EXIT_UNKNOWN
     assert [gap.code for gap in result.gaps] == [GapCode.STANDARD_TEST_INCOMPLETE]
+
+
+@pytest.mark.slow
+def test_retry_of_an_accepted_failure_takes_no_time_from_a_standard_test(
+    search: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cells = "{system: raft, driver: live, matrix: {workload: [register, counter]}}"
+    Path("two.yaml").write_text(cells)
+    saved = replace(load_plan(Path("base.yaml")), time_limit=100 * SECOND)
+    example = SavedExample("known", saved, is_minimal=True, scope=None)
+    monkeypatch.setattr("weaklink.harness.search.campaign.load_examples", lambda *_: [example])
+    monkeypatch.setattr(CampaignAcceptances, "load_reasons", lambda *_: {"known": "It is known."})
+    result = weaklink.fuzz("two.yaml")
+    assert result.retried == {"known"}
+    assert not result.gaps
