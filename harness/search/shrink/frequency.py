@@ -5,6 +5,8 @@ fails many times in a row. The candidate that has cost the least for its failure
 of the time goes to the one that shows the failure soonest.
 
 Those runs chose the plan, so they overstate its rate. `measure_rate` therefore uses new runs.
+Only those of the smallest plan, which ran before there was any choice, may make up for a lack of
+time.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from weaklink.harness.search.shrink.repetition import repeat_plan
 GROWTH = 1.6  # How much longer a candidate becomes after a run without the failure.
 RUN_OVERHEAD = 3 * SECOND  # The cost of starting and ending a run, as a length of its workload.
 MAX_SEED = 1_000_000_000
+NO_RUNS = FailureRate(0, 0)
 
 
 class FrequencyEffort(Struct, frozen=True):
@@ -84,17 +87,19 @@ def find_frequent_plan(
     reproduce: Reproducer,
     effort: FrequencyEffort,
     has_time_left: Callable[[], bool],
-) -> Plan:
-    """Return a plan that fails often, with a seed with which it has failed.
+) -> tuple[Plan, FailureRate]:
+    """Return a plan that fails often, with a seed with which it has failed, and its first runs.
 
-    That is `smallest` itself if it fails in each of its runs, or if no variant does better.
+    That is `smallest` itself if it fails in each of its runs, or if no variant does better. The
+    runs are for `measure_rate`, and a variant has none.
     """
     rng = Random(smallest.seed)
     unchanged = _Candidate(smallest, max_repeats=1)
     while not unchanged.misses and unchanged.streak < effort.streak and has_time_left():
         unchanged.run(reproduce, rng.randrange(MAX_SEED))
+    first_runs = FailureRate(unchanged.hits, unchanged.hits + unchanged.misses)
     if not unchanged.misses:
-        return smallest
+        return smallest, first_runs
 
     candidates = [
         _Candidate(plan, max(1, effort.max_length // plan.time_limit)) for plan in variants
@@ -106,19 +111,27 @@ def find_frequent_plan(
         candidate = min(remaining, key=lambda entry: entry.priority)
         candidate.run(reproduce, rng.randrange(MAX_SEED))
         if candidate.streak >= effort.streak:
-            return candidate.failing_plan or smallest
+            assert candidate.failing_plan is not None
+            return candidate.failing_plan, NO_RUNS
 
     # No run of the smallest plan is repeated, so only its share of hits can be compared.
     best = max(candidates, key=lambda entry: entry.hits / max(1, entry.cost), default=None)
     if best is None or best.failing_plan is None or best.hits <= unchanged.hits:
-        return smallest
-    return best.failing_plan
+        return smallest, first_runs
+    return best.failing_plan, NO_RUNS
 
 
 def measure_rate(
-    plan: Plan, reproduce: Reproducer, max_runs: int, has_time_left: Callable[[], bool]
+    plan: Plan,
+    reproduce: Reproducer,
+    max_runs: int,
+    has_time_left: Callable[[], bool],
+    first_runs: FailureRate = NO_RUNS,
 ) -> FailureRate:
-    """Run a plan with new seeds, at least once, and count the runs that show the failure."""
+    """Run a plan with new seeds, at least once, and count the runs that show the failure.
+
+    The plan's `first_runs` count too, if time runs out.
+    """
     rng = Random(f"measure {plan.seed}")
     failed = 0
     runs = 0
@@ -126,4 +139,5 @@ def measure_rate(
         runs += 1
         if reproduce(replace(plan, seed=rng.randrange(MAX_SEED))):
             failed += 1
-    return FailureRate(failed, runs)
+    rate = FailureRate(failed, runs)
+    return rate if runs == max_runs else rate + first_runs

@@ -59,6 +59,7 @@ from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.frequency import (
+    NO_RUNS,
     PROCESS_EFFORT,
     SIMULATED_EFFORT,
     find_frequent_plan,
@@ -236,6 +237,9 @@ class _ShrinkSession:
             replace(plan, expect=expect), self._stored, self._signature
         )
         self._smallest_run = self._original
+        self._first_runs = NO_RUNS  # Of the frequent plan; see `measure_rate`.
+        plan_files = (run_dir / SHRUNK_PLAN_FILE, run_dir / SMALLEST_PLAN_FILE)
+        self._earlier_plans = {path: safe_read_bytes(path) for path in plan_files if path.exists()}
 
         run_duration_s = self._stored.results.get("duration_s", 0.0)
         self._trials = _choose_trial_runner(plan)(
@@ -285,13 +289,14 @@ class _ShrinkSession:
             for plan in list_variants(original, self._smallest_run)
             if is_runnable(plan)
         ]
-        return find_frequent_plan(
+        frequent, self._first_runs = find_frequent_plan(
             smallest,
             variants,
             self._trials.run_once,
             self._effort,
             lambda: self._fraction_spent() < FREQUENCY_PHASE_END,
         )
+        return frequent
 
     def save_best_so_far(self) -> Path | None:
         """Save the smallest plan that has failed, if there is one, and return its path."""
@@ -309,7 +314,7 @@ class _ShrinkSession:
         """
         search_runs = self._trials.run_count
         if frequent == self._original.plan:
-            return self._keep_original(search_runs)
+            return self._keep_original(search_runs, first_runs=self._first_runs)
         shrunk = shown = self._save_plan(frequent, SHRUNK_PLAN_FILE)
         (self._run_dir / SMALLEST_PLAN_FILE).unlink(missing_ok=True)
         if frequent is not smallest and self._plan.driver.is_deterministic:
@@ -333,7 +338,7 @@ class _ShrinkSession:
         if not is_minimal:
             summary += ", before time ran out"
         summary += _describe_schedule_choices(shown, self._run_dir)
-        rate = self._measure_rate(shrunk)
+        rate = self._measure_rate(shrunk, self._first_runs)
         self._save_plan(shrunk, SHRUNK_PLAN_FILE, f"It failed in {rate} with other seeds.")
         save_measured_rate(self._run_dir / SHRUNK_PLAN_FILE, str(self._signature), rate)
         subject = "it" if shown is shrunk else "this plan"
@@ -376,24 +381,28 @@ class _ShrinkSession:
             if outcome.directory:
                 delete_run_directory(outcome.directory)
 
-    def _measure_rate(self, plan: Plan) -> FailureRate:
+    def _measure_rate(self, plan: Plan, first_runs: FailureRate) -> FailureRate:
         max_runs = self._effort.measured_runs
-        return measure_rate(plan, self._trials.run_once, max_runs, self._has_time_left)
+        return measure_rate(plan, self._trials.run_once, max_runs, self._has_time_left, first_runs)
 
-    def _keep_original(self, search_runs: int, reason: str = "") -> NoSmallerPlan:
+    def _keep_original(
+        self, search_runs: int, reason: str = "", first_runs: FailureRate = NO_RUNS
+    ) -> NoSmallerPlan:
         """Measure the original plan, unless an earlier attempt has measured a shrunk one."""
         measured = load_measured_rate(self._run_dir, str(self._signature))
         if (measured and measured[0].name == SHRUNK_PLAN_FILE) or not self._has_time_left():
             return NoSmallerPlan(search_runs, reason=reason)
-        rate = self._measure_rate(self._plan)
+        rate = self._measure_rate(self._plan, first_runs)
         if rate.failed:  # Otherwise the bug may be fixed, and an earlier rate is still needed.
             save_measured_rate(self._run_dir / PLAN_FILE, str(self._signature), rate)
         return NoSmallerPlan(search_runs, rate, reason)
 
     def _discard(self, outcome: RunResult) -> None:
-        """Delete the saved plans and their run, and point `latest` back at the original run."""
+        """Undo saving the plans, delete their run, and point `latest` back at the original run."""
         for name in (SHRUNK_PLAN_FILE, SMALLEST_PLAN_FILE):
             (self._run_dir / name).unlink(missing_ok=True)
+        for path, content in self._earlier_plans.items():
+            write_atomic(path, content)
         if outcome.directory:
             delete_run_directory(outcome.directory)
             if RUN_DIRECTORY_NAME.fullmatch(self._run_dir.name):  # Not a renamed copy.

@@ -42,9 +42,10 @@ class FakeSystem:
         return None
 
     def search(self, smallest: Plan = SMALLEST, max_runs: int = 500) -> Plan:
-        return find_frequent_plan(
+        plan, _ = find_frequent_plan(
             smallest, VARIANTS, self.reproduce, SIMULATED_EFFORT, lambda: len(self.runs) < max_runs
         )
+        return plan
 
 
 def test_smallest_plan_is_kept_if_it_always_fails() -> None:
@@ -85,3 +86,10 @@ def test_rate_is_measured_with_seeds_that_did_not_choose_the_plan() -> None:
 
 def test_measurement_has_one_run_even_without_time() -> None:
     assert measure_rate(SMALLEST, FakeSystem({}).reproduce, 20, lambda: False) == FailureRate(0, 1)
+
+
+def test_first_runs_count_only_if_time_runs_out() -> None:
+    reproduce = FakeSystem({}).reproduce
+    first_runs = FailureRate(3, 4)
+    assert measure_rate(SMALLEST, reproduce, 20, lambda: False, first_runs) == FailureRate(3, 5)
+    assert measure_rate(SMALLEST, reproduce, 20, lambda: True, first_runs) == FailureRate(0, 20)

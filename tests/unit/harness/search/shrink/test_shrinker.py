@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from bench.bugs.search import run_trial
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -276,6 +276,50 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
     assert (
         not (directory / "shrunk.yaml").exists() and Path("results/latest").resolve() == directory
     )
+
+
+@pytest.mark.slow
+def test_earlier_shrunk_plan_is_kept_if_a_new_one_does_not_fail_as_saved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert main(["run", "toy-split-brain", "--time-limit", "6s"]) == 0
+    directory = Path("results/latest").resolve()
+    earlier = (directory / "plan.yaml").read_text()
+    (directory / "shrunk.yaml").write_text(earlier)
+    monkeypatch.setattr(
+        saved_run,
+        "run_catching_errors",
+        lambda plan, **kwargs: run_catching_errors(replace(plan, nemesis=()), **kwargs),
+    )
+    result = saved_run.shrink_saved_run(directory, MS, tmp_path / "results")
+    assert isinstance(result, saved_run.NoSmallerPlan) and result.reason
+    assert (directory / "shrunk.yaml").read_text() == earlier
+
+
+@pytest.mark.slow
+def test_rate_counts_the_runs_that_used_up_the_time_to_measure_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None
+) -> None:
+    """Each run takes a second here, and the search for a small plan ends after the first."""
+    monkeypatch.chdir(tmp_path)
+    assert main(["run", "toy-split-brain", "--time-limit", "6s"]) == 0
+    trials: list[Plan] = []
+    run_once = TrialRunner.run_once
+
+    def fail_always(runner: TrialRunner, plan: Plan) -> FailingRun | None:
+        trials.append(plan)
+        return run_once(runner, replace(plan, seed=trials[0].seed))
+
+    monkeypatch.setattr(TrialRunner, "run_once", fail_always)
+    monkeypatch.setattr(saved_run, "_start_stopwatch", lambda *_: lambda: len(trials))
+    monkeypatch.setattr(
+        saved_run, "shrink_run", lambda run, trial, _: trial(replace(run.plan, description="new"))
+    )
+    result = saved_run.shrink_saved_run(Path("results/latest").resolve(), 6 * SECOND, tmp_path)
+    assert isinstance(result, saved_run.ShrinkResult)
+    with_other_seeds = [plan for plan in trials if plan.seed != trials[0].seed]
+    assert result.rate.failed == result.rate.runs == len(with_other_seeds) > 1
 
 
 @pytest.mark.slow
