@@ -126,6 +126,8 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
             version of it. If it is empty, each node runs in its own directory.
         cwd_programs: The paths of the programs that nodes start in `cwd`. Unlike `requirements`,
             they may be built during the run.
+        absolute_programs: The scripts and executables that a node's command names by an absolute
+            path. They are part of the build that a run records.
         uploads: The absolute paths of local files and directories that are copied to SSH hosts,
             in addition to `cwd`. See `NodeAddress.upload_directory`.
         ready_timeout_s: How long one call of `ready` may take, in seconds.
@@ -152,6 +154,7 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     host_services: tuple[str, ...] = ()
     cwd: str = ""
     cwd_programs: tuple[str, ...] = ()
+    absolute_programs: tuple[str, ...] = ()
     uploads: tuple[str, ...] = ()
     ready_timeout_s: float = 1.0
     admin_timeout_s: float = 15.0

@@ -84,6 +84,7 @@ def _list_programs(plan: Plan, system: System) -> Iterator[Path]:
             if isinstance(plan.hosts, str):  # The nodes run on this machine.
                 for name in settings.list_programs():
                     yield _locate_program(name, settings.packages)
+                yield from map(Path, settings.absolute_programs)
             yield from map(Path, settings.uploads)
     elif isinstance(system, StdioSystem):
         program, *arguments = system.program

@@ -13,6 +13,8 @@ from weaklink.harness.drivers.live.platforms.capability_probe import parse_modul
 
 # A word of a shell command that may be a path. White space or an operator delimits it.
 _SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
+# Files that an interpreter runs, and that therefore need not be executable.
+_SCRIPT_SUFFIXES = tuple(".py .pyz .js .mjs .cjs .ts .jar .dll .rb .php .pl .lua .exs .sh".split())
 
 
 def resolve_file_paths(
@@ -41,16 +43,17 @@ def list_named_files(
     command: Sequence[str | int], node_files: Collection[str] = (), cwd: str = ""
 ) -> list[str]:
     """Return the absolute path of each file that a command names relative to `cwd`."""
-    paths = []
+    words = [word for word in _list_words(command) if _names_local_file(word, node_files, cwd)]
+    return [os.path.abspath(os.path.join(cwd, word)) for word in words]
 
-    def record(word: str) -> str:
-        if _names_local_file(word, node_files, cwd):
-            paths.append(os.path.abspath(os.path.join(cwd, word)))
-        return word
 
-    for argument in command:
-        _replace_words(str(argument), record)
-    return paths
+def list_absolute_programs(command: Sequence[str | int]) -> list[str]:
+    """Return the scripts and executables that a command names by an absolute path.
+
+    Other files with such a path are omitted, because they may be a node's log or data.
+    """
+    paths = [word for word in _list_words(command) if os.path.isabs(word) and os.path.isfile(word)]
+    return [path for path in paths if path.endswith(_SCRIPT_SUFFIXES) or os.access(path, os.X_OK)]
 
 
 def list_named_modules(command: Sequence[str | int]) -> list[str]:
@@ -65,6 +68,19 @@ def list_named_modules(command: Sequence[str | int]) -> list[str]:
         elif os.path.isdir(name) and any(Path(name).glob("*.py")):
             paths.append(os.path.abspath(name))
     return paths
+
+
+def _list_words(command: Sequence[str | int]) -> list[str]:
+    """Return each part of a command that may be a path."""
+    words = []
+
+    def record(word: str) -> str:
+        words.append(word)
+        return word
+
+    for argument in command:
+        _replace_words(str(argument), record)
+    return words
 
 
 def _replace_words(argument: str, replace: Callable[[str], str]) -> str:

@@ -89,6 +89,7 @@ from weaklink.systems.programs.client_config import (
 )
 from weaklink.systems.programs.cluster_steps import ClusterStep
 from weaklink.systems.programs.command_files import (
+    list_absolute_programs,
     list_named_files,
     list_named_modules,
     resolve_file_paths,
@@ -258,6 +259,9 @@ class ProgramSystem(ExternalSystem):
             host_services=tuple(options.host_services),
             cwd=self._cwd,
             cwd_programs=tuple(str(Path(self._cwd, program)) for program in cwd_programs),
+            absolute_programs=tuple(
+                list_absolute_programs([*options.command, *options.bootstrap_command])
+            ),
             uploads=self._list_uploads(),
             uses_https=self._uses_https,
         )

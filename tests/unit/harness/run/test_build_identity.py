@@ -67,6 +67,31 @@ def test_digest_covers_the_modules_that_a_script_imports(source: str) -> None:
     assert [path for path, _ in edited.programs.items() - first.programs.items()] == ["log.py"]
 
 
+@pytest.mark.parametrize(
+    ("name", "mode", "command"),
+    [
+        ("server.py", 0o644, ["python3", "{path}"]),
+        ("kv.jar", 0o644, ["java", "-jar", "{path}"]),
+        ("kv", 0o755, ["sh", "-c", "exec {path} --verbose"]),
+    ],
+)
+def test_digest_covers_a_program_with_an_absolute_path_but_not_its_log(
+    name: str, mode: int, command: list[str]
+) -> None:
+    program = Path(name).absolute()
+    program.touch(mode)
+    log = Path("server.log").absolute()
+    log.touch()
+    arguments = [*(word.format(path=program) for word in command), f"--log={log}"]
+    first = identify_command(*arguments)
+
+    log.write_text("started")
+    assert identify_command(*arguments) == first
+
+    program.write_text("edited")
+    assert identify_command(*arguments).has_other_programs(first)
+
+
 def test_missing_program_is_neither_the_same_nor_different() -> None:
     build = identify_command("./absent")
     assert not build
