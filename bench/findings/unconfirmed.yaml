@@ -5,6 +5,11 @@
   failure: >-
     After a kill among schema changes, `mariadbd --wsrep-recover` found its position, and then hung
     in `tpool::waitable_task::disable` while it shut down, so the node never started.
+- system: MariaDB 10.11.19 with Galera
+  failure: >-
+    Among schema changes on an overloaded machine, one node's replicated `ALTER TABLE` and a
+    background task both waited for metadata locks, and the cluster accepted no more writes.
+  notes: It occurred once, in `test_spellings_and_tasks_change_nothing`, without a virtual column.
 - system: MongoDB 4.2.6
   failure: A server aborted with `Fatal Assertion 18822` when it was stopped during its start.
 - system: MySQL 8.3.0, 8.4.2 and 9.0.1

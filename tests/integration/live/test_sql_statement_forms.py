@@ -39,8 +39,9 @@ def list_names(url: str, *steps: str) -> list[str]:
     """Return the spellings of these steps that work on the servers of this module."""
     return [
         spelling.name
-        for spelling in SqlClientOptions(url=url).get_dialect().spellings
-        if spelling.step in steps and not spelling.since
+        for step in SqlClientOptions(url=url).get_dialect().steps
+        for spelling in step.spellings
+        if step.name in steps and not spelling.since
     ]
 
 
@@ -52,7 +53,7 @@ async def open_clients(
     if isolation != "read uncommitted":
         spellings.append("savepoints")
     dialect = SqlClientOptions(url=url).get_dialect()
-    tables = [spelling.sql for spelling in dialect.spellings if spelling.step == "table"]
+    tables = [spelling.payload.name for spelling in dialect.table.spellings]
     setup = [f"drop table if exists {table}" for table in tables]
     options = {"url": url, "setup": setup, "spellings": spellings, "isolation": isolation}
     factory = SqlClientFactory(convert_options(SqlClientOptions, options))
