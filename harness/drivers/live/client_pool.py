@@ -453,8 +453,12 @@ class ExternalClientGateway:
         task.add_done_callback(self._close_tasks.discard)
 
     async def wait_closed(self) -> None:
-        """Wait until all client library connections to the node have closed or timed out."""
-        await asyncio.gather(*self._close_tasks, return_exceptions=True)
+        """Wait until all client library connections to the node have closed or timed out.
+
+        A library may block again after its timeout has canceled it. That task ends with the loop.
+        """
+        if self._close_tasks:
+            await asyncio.wait(self._close_tasks, timeout=2 * CLOSE_TIMEOUT_S)
 
     def _get_session(self, client_id: NodeId, *, pinned: bool) -> _GatewaySession:
         """Return a client's library connection, opening one if it has none or the last open failed.

@@ -6,7 +6,11 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
+import pytest
+
+from weaklink.harness.drivers.live import client_pool
 from weaklink.harness.drivers.live.client_pool import ExternalClientGateway
+from weaklink.harness.drivers.live.processes import child_runtime
 from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.harness.interfaces.external_settings import ClientSettings
 from weaklink.harness.interfaces.gateway_client import (
@@ -37,7 +41,6 @@ class NumberedClient:
         self.number = number
 
     async def invoke(self, op: Op) -> Op:
-        """D926-"""
         if op.f == "write":
             await asyncio.Event().wait()
         return ok(op, self.number)
@@ -134,3 +137,33 @@ def test_client_that_ignores_cancellation_is_closed_after_it_returns() -> None:
 
     asyncio.run(scenario())
     assert events == ["connected", "closed"]
+
+
+@pytest.mark.parametrize("attempts", [0, 1, 2, 3])
+def test_run_ends_although_a_client_blocks_again_after_each_cancellation(
+    attempts: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client_pool, "CLOSE_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(child_runtime, "CANCEL_INTERVAL_S", 0.01)
+    events = []
+
+    class Deadlocked(EtcdSystem):
+        async def open_client(self, *_: Any, **__: Any) -> Any:
+            return self
+
+        async def close(self) -> None:
+            for _ in range(attempts):
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(30)
+                    events.append("not canceled")
+            events.append("closed")
+
+    async def scenario() -> None:
+        gateway, _ = make_gateway(Deadlocked())
+        await gateway.open_spare_session()
+        gateway.close()
+        await gateway.wait_closed()
+
+    with child_runtime.temporary_event_loop() as loop:
+        loop.run_until_complete(scenario())
+    assert events == ["closed"]

@@ -27,6 +27,8 @@ from weaklink.harness.drivers.live.processes.control_channel import ControlChann
 
 T = TypeVar("T")
 
+CANCEL_INTERVAL_S = 2.0  # How long a canceled task may clean up before it is canceled again.
+
 
 def run_child_process(
     create_server: Callable[[], tuple[ControlChannel, Awaitable[None] | None]], control_fd: int
@@ -112,11 +114,16 @@ async def await_shielded(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 async def _cancel_remaining_tasks() -> None:
-    """Cancel all other tasks, and give closed connections time to release their sockets."""
+    """Cancel all other tasks, and give closed connections time to release their sockets.
+
+    One cancellation may not suffice, because a client library's cleanup can block too.
+    """
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
+    all_ended = asyncio.gather(*tasks, return_exceptions=True)
+    while not all_ended.done():
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait([all_ended], timeout=CANCEL_INTERVAL_S)
     await asyncio.sleep(0.001)
 
 
