@@ -18,7 +18,7 @@ from weaklink.harness.run.run_plan import run_plan
 MAX_SEEDS = 20
 KNOWN_FAILING_SEEDS = {  # Tried first.
     **{"mid_read": [2], "no_resend": [1], "no_lease": [1], "dirty_newest": [4]},
-    **{"reads_without_round": [6], "leader_serves_early": [13]},
+    **{"reads_without_round": [6], "leader_serves_early": [54]},
 }
 
 DETECTED_BY = {  # Maps a system to the plan and the checker that detect it.

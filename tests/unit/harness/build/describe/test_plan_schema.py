@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.describe.plan_schema import plan_json_schema
+from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.parser import PlanDraft, expand_matrix, read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
@@ -192,6 +193,17 @@ def error_codes(plan: dict[str, Any]) -> set[str]:
     return set()
 
 
+def is_known_to_schema(label: str, plan: dict[str, Any]) -> bool:
+    """Return whether a mutated option can be judged without resolving the plan.
+
+    The keys of an upgrade's `to` depend on the service that it targets, and the options of the
+    user's own workload on its code.
+    """
+    if re.search(r"workload\.(?!name\b)", label):
+        return not is_import_path(plan["workload"]["name"])
+    return not re.search(r"nemesis\.\d+\.to\b", label)
+
+
 def check_mutated_plans(step: int, section: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
     disagreements = []
@@ -203,8 +215,7 @@ def check_mutated_plans(step: int, section: str, monkeypatch: pytest.MonkeyPatch
             rejected += 1
         if not is_accepted and not found:
             disagreements.append(f"only the schema rejects {label}")
-        # The keys of an upgrade's `to` depend on the service that it targets.
-        if is_accepted and found & STRUCTURAL_CODES and not re.search(r"nemesis\.\d+\.to\b", label):
+        if is_accepted and found & STRUCTURAL_CODES and is_known_to_schema(label, plan):
             disagreements.append(f"only the validator rejects {label}")
     assert disagreements == []
     assert rejected > 20 / step
