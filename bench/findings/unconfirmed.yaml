@@ -5,6 +5,11 @@
   failure: >-
     After a kill among schema changes, `mariadbd --wsrep-recover` found its position, and then hung
     in `tpool::waitable_task::disable` while it shut down, so the node never started.
+- system: Redis 7.4.7
+  failure: After a power failure as a rewrite began, the manifest named a log file that did not exist.
+  notes: >-
+    The run had `strict_directories`, which undid one change. Probably Redis renames the manifest
+    before it has synced the creation of that file. Common file systems keep this order.
 - system: MariaDB 10.11.19 with Galera
   failure: >-
     Among schema changes on an overloaded machine, one node's replicated `ALTER TABLE` and a
