@@ -39,6 +39,8 @@ R = TypeVar("R")
 POLL_INTERVAL_S = 0.5
 NO_TIMEOUT_S = 1e6  # Effectively unlimited.
 SHUTDOWN_TIMEOUT_S = 10.0  # The time for a worker to heal faults and stop its nodes.
+# An older worker is replaced between two tasks, because its memory grows with each live run.
+MAX_WORKER_AGE_S = 300.0
 # A worker exits with this status if an earlier task has made it unfit for the current one.
 EXIT_NEEDS_NEW_WORKER = os.EX_TEMPFAIL
 
@@ -161,6 +163,7 @@ class _PoolWorker(Generic[T, R]):
     def _start(self) -> None:
         """Start the worker's process, and open a pipe to it."""
         self._is_reused = False
+        self._started_at = monotonic()
         if sys.platform == "darwin":  # Its system libraries can crash in a forked process.
             context = get_context("spawn")
         else:
@@ -185,6 +188,10 @@ class _PoolWorker(Generic[T, R]):
 
         `index` is the item's position in the input, and is returned with the result.
         """
+        if self._is_reused and monotonic() - self._started_at >= MAX_WORKER_AGE_S:
+            self.stop()
+            self.join()
+            self._start()
         self._task = (index, item)
         self.is_busy = True
         self.deadline = monotonic() + timeout_s

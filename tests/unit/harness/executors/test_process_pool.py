@@ -8,6 +8,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import psutil
 import pytest
 
 from weaklink.harness.base.errors import InfrastructureError, PlanError, SourceLocation, UserError
@@ -68,6 +69,21 @@ def test_closing_iterator_stops_workers_and_runs_their_cleanup(tmp_path: Path) -
         time.sleep(0.01)
     results.close()  # type: ignore[attr-defined]
     assert (tmp_path / "healed").exists()
+
+
+def get_pid(_: int) -> int:
+    return os.getpid()
+
+
+@pytest.mark.parametrize(("max_age_s", "workers"), [(0, 3), (600, 1)])
+def test_only_an_old_worker_is_replaced_between_tasks(
+    max_age_s: int, workers: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.executors.process_pool.MAX_WORKER_AGE_S", max_age_s)
+    pids = [pid for _, _, pid in imap_unordered(get_pid, range(3), 1)]
+    assert len(pids) == 3
+    assert len(set(pids)) == workers
+    assert not any(map(psutil.pid_exists, pids))
 
 
 def test_shards_partition_the_tasks() -> None:
