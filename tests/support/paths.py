@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,13 @@ PACKAGES = (*CORE_PACKAGES, *(path.parent.name for path in ROOT.glob("*/registra
 TEST_DIRECTORIES = ("tests/", *(f"{name}/tests/" for name in PACKAGES if name not in CORE_PACKAGES))
 # The directories that have their own docs/, plans/ and bench/.
 TREES = (ROOT, *(path.parent for path in ROOT.glob("*/registrations.py")))
+
+
+def unpack_data(name: str, directory: Path) -> None:
+    """Extract an archive of tests/data. Debian 12's Python 3.11.2 has no extraction filters."""
+    with tarfile.open(DATA / name) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(directory)
 
 
 def list_source_files() -> list[Path]:

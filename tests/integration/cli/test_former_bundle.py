@@ -8,7 +8,6 @@ to the guest, and the messages that the guest sent in a real replay.
 from __future__ import annotations
 
 import json
-import tarfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.support.paths import DATA, ROOT
+from tests.support.paths import ROOT, unpack_data
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.vm.machine import GuestExit, GuestJob, _list_kernel_arguments
@@ -32,8 +31,7 @@ Output = pytest.CaptureFixture[str]
 @pytest.fixture
 def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Unpack the archive, and let a replay receive the recorded messages instead of booting."""
-    with tarfile.open(DATA / "bundle_format_1.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack_data("bundle_format_1.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     recorded = json.loads(Path("guest.json").read_text())

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import json
 import re
-import tarfile
 from pathlib import Path
 
 import pytest
 
-from tests.support.paths import DATA, ROOT
+from tests.support.paths import ROOT, unpack_data
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
@@ -33,8 +32,7 @@ NEEDS_APPS = pytest.mark.skipif(not (ROOT / "apps").exists(), reason="apps/ is a
 
 @pytest.fixture(autouse=True)
 def _project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with tarfile.open(DATA / "results_prerelease.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack_data("results_prerelease.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     monkeypatch.setenv("WEAKLINK_SESSION", "night")

@@ -7,13 +7,12 @@ it, and `chaos` ran again.
 from __future__ import annotations
 
 import shutil
-import tarfile
 from pathlib import Path
 
 import pytest
 
 import weaklink
-from tests.support.paths import DATA
+from tests.support.paths import unpack_data
 from weaklink.harness.check.accepted_failures import name_subject
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.overrides import PlanOverrides
@@ -30,8 +29,7 @@ ONE_RUN = ["--max-time=1ms", "--jobs=1", "--fail-fast"]
 
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None) -> None:
-    with tarfile.open(DATA / "program_format_1.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack_data("program_format_1.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
     # Otherwise the age of the archive would matter.

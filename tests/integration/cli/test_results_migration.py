@@ -9,13 +9,12 @@ from __future__ import annotations
 import json
 import re
 import sys
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.paths import DATA, ROOT
+from tests.support.paths import ROOT, unpack_data
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
@@ -42,8 +41,7 @@ CHANGED_RULES = {"brief-fault": "linearizable", "queue-rejected": "queue"}
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Work in a copy of the project, and check that no test changes what its runs recorded."""
-    with tarfile.open(DATA / "results_format_1.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack_data("results_format_1.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import tarfile
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
-from tests.support.paths import DATA
+from tests.support.paths import unpack_data
 from weaklink.harness import report
 from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.cli.main import main
@@ -116,8 +115,7 @@ def test_file_that_quotes_the_marker_further_down_is_not_replaced(tmp_path: Path
 
 @pytest.mark.parametrize("archive", ["results_prerelease", "results_format_1", "pages_format_1"])
 def test_stored_files_of_earlier_releases_are_recognized(archive: str, tmp_path: Path) -> None:
-    with tarfile.open(DATA / f"{archive}.tar.xz") as files:
-        files.extractall(tmp_path, filter="data")
+    unpack_data(f"{archive}.tar.xz", tmp_path)
     check_results_directory(tmp_path / "results")
     reports = list(tmp_path.glob("results/*/2*/failure.md"))
     assert reports
@@ -128,8 +126,7 @@ def test_stored_files_of_earlier_releases_are_recognized(archive: str, tmp_path:
 
 def test_index_and_junit_report_of_an_earlier_release_are_outputs(tmp_path: Path) -> None:
     """The archive has the first 4 KiB of each report, page and plot from a run of dc507644e."""
-    with tarfile.open(DATA / "pages_format_1.tar.xz") as files:
-        files.extractall(tmp_path, filter="data")
+    unpack_data("pages_format_1.tar.xz", tmp_path)
     (tmp_path / "mine.xml").write_text('<testsuites name="mine"/>')
     assert list_outputs(tmp_path) == {"junit.xml", "results"}
     check_replaceable(tmp_path / "junit.xml", FileKind.JUNIT_REPORT)
