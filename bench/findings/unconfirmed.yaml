@@ -5,6 +5,11 @@
   failure: >-
     After a kill among schema changes, `mariadbd --wsrep-recover` found its position, and then hung
     in `tpool::waitable_task::disable` while it shut down, so the node never started.
+- system: Redis 8.8.0
+  failure: It refused to start, with `the truncated file is not the last file`, after three torn writes.
+  notes: >-
+    With `appendfsync everysec`, each start cut the log at the same offset, and the next power failure
+    undid that. Probably Redis begins a new log file before it has synced the truncation.
 - system: Redis 7.4.7
   failure: After a power failure as a rewrite began, the manifest named a log file that did not exist.
   notes: >-
