@@ -8,7 +8,7 @@ The other stored files have only gained fields, or a marker.
 A comment in the plan gives its format. The plan therefore keeps its meaning wherever it is read
 from: a run, the failure database, merged results, a bundle, or a copy.
 
-To change the format, increase `FORMAT_VERSION` in `versions`, write a module like `format_1` for
+To change the format, increase `FORMAT_VERSION` in `versions`, write a module like `format_2` for
 the previous format, and add its step to `_STEPS`.
 """
 
@@ -26,8 +26,9 @@ from weaklink.harness.plan.migration.format_1 import (
     add_former_outcomes,
     has_changed_rules,
     migrate_from_format_1,
-    omit_former_defaults,
 )
+from weaklink.harness.plan.migration.format_2 import migrate_from_format_2
+from weaklink.harness.plan.migration.former_defaults import omit_former_defaults
 from weaklink.harness.plan.migration.unmarked_files import is_unmarked_file
 from weaklink.harness.plan.migration.versions import (
     FORMAT_LINE,
@@ -61,7 +62,10 @@ __all__ = [
 ]
 
 # The step that converts a plan from each format to the next. It also gets the plan's directory.
-_STEPS: Mapping[int, Callable[[PlanNode, Path], None]] = {1: migrate_from_format_1}
+_STEPS: Mapping[int, Callable[[PlanNode, Path], None]] = {
+    1: migrate_from_format_1,
+    2: migrate_from_format_2,
+}
 
 
 def migrate_plan(tree: PlanNode, path: Path) -> None:

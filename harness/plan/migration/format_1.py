@@ -14,12 +14,8 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.interfaces.system import is_import_path, short_name
-from weaklink.harness.plan.migration.prerelease import (
-    PRERELEASE_SYSTEM_DEFAULTS,
-    migrate_from_prerelease,
-)
+from weaklink.harness.plan.migration.prerelease import migrate_from_prerelease
 from weaklink.harness.plan.migration.tree_edits import accept_gap, add_defaults, find_name, get_name
-from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.plan.yaml_source import PlanNode, build_tree
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE
 
@@ -50,7 +46,7 @@ def migrate_from_format_1(tree: PlanNode, run_dir: Path) -> None:
 
     if workload := tree.child("workload"):
         name = get_name(workload, "name")
-        add_defaults(tree, "workload", _get_workload_defaults(name))
+        add_defaults(tree, "workload", get_workload_defaults(name))
         if name == "lock" and _may_have_integer_tokens(run_dir):
             add_defaults(tree, "workload", {"fencing": True})
 
@@ -86,24 +82,6 @@ def has_changed_rules(version: int, check: str, saved_codes: Collection[str]) ->
     return version == 1 and (check in _CHANGED_CHECKS or missed_threshold)
 
 
-def omit_former_defaults(saved: ComponentSpec, current: ComponentSpec) -> ComponentSpec:
-    """Return a saved workload or system without the former defaults that `current` does not set.
-
-    They do not make it another test: a failure with them is also a failure without them.
-
-    >>> saved = ComponentSpec("set", {"keys": 2, "stale_reads": True})
-    >>> omit_former_defaults(saved, ComponentSpec("set")).options
-    {'keys': 2}
-    """
-    defaults = PRERELEASE_SYSTEM_DEFAULTS.get(saved.name) or _get_workload_defaults(saved.name)
-    options = {
-        key: value
-        for key, value in saved.options.items()
-        if key in current.options or (key, value) not in defaults.items()
-    }
-    return ComponentSpec(saved.name, options)
-
-
 def add_former_outcomes(system_options: Mapping[str, Any]) -> Any:
     """Return a system's options as they would be read from a plan in format 1."""
     tree = build_tree(system_options)
@@ -111,7 +89,8 @@ def add_former_outcomes(system_options: Mapping[str, Any]) -> Any:
     return tree.to_builtins()
 
 
-def _get_workload_defaults(name: str) -> Mapping[str, Any]:
+def get_workload_defaults(name: str) -> Mapping[str, Any]:
+    """Return the options of a workload whose defaults changed after format 1."""
     if name == "operations":
         return {**_HTTP_OUTCOMES, "ok_on": [202, 206, 207, 303]}
     if is_import_path(name) and short_name(name)[0].isupper():  # A `User` class.

@@ -15,7 +15,7 @@ from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.schema import Plan
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 OLDEST_FORMAT = 1  # Files without a version have version 0, which was never released.
 READABLE_FORMATS = range(OLDEST_FORMAT, FORMAT_VERSION + 1)
 

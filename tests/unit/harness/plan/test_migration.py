@@ -11,7 +11,7 @@ import pytest
 from tests.support.builders.programs import client_options
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_built_plan
-from weaklink.harness.plan.migration import add_former_outcomes, dump_saved_plan
+from weaklink.harness.plan.migration import FORMAT_LINE, add_former_outcomes, dump_saved_plan
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.failures import is_covered_by
@@ -29,7 +29,7 @@ def read_old_plan(directory: Path, keys: str, *overrides: str) -> Plan:
     return read_plan(write_plan(directory, keys), overrides)
 
 
-@pytest.mark.parametrize("comment", ["", "# Results format: 2\n"])
+@pytest.mark.parametrize("comment", ["", FORMAT_LINE])
 def test_other_plans_are_not_changed(comment: str, tmp_path: Path) -> None:
     plan = read_plan(write_plan(tmp_path, "workload: set\nnemesis: [torn-write]", comment))
     assert not (plan.workload.options or plan.driver_options or plan.accept_gaps)
