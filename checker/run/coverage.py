@@ -111,7 +111,9 @@ class CoverageChecker:
             gaps += _find_remaining_episodes(episodes)
         if demands.service and episodes:
             findings += _find_missing_failovers(episodes)
-            served = _select_by_failover(episodes, FailoverOutcome.SERVED)
+            served = _select_by_failover(
+                episodes, FailoverOutcome.SERVED, FailoverOutcome.NOT_NEEDED
+            )
             gaps += _find_stopped_operations(traffic, find_main_periods(served, faults))
         elif demands.service and not findings:
             gaps += self._check_timed_service(traffic, faults, periods_by_kind)
@@ -324,10 +326,10 @@ def _find_missing_failovers(episodes: Sequence[RecordedEpisode]) -> Iterator[Fin
 
 
 def _select_by_failover(
-    episodes: Sequence[RecordedEpisode], failover: FailoverOutcome
+    episodes: Sequence[RecordedEpisode], *failovers: FailoverOutcome
 ) -> list[RecordedEpisode]:
     return [
-        episode for episode in episodes if episode.outcome and episode.outcome.failover is failover
+        episode for episode in episodes if episode.outcome and episode.outcome.failover in failovers
     ]
 
 

@@ -42,7 +42,7 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import StateMachineSystem, System, is_import_path, is_plugin
 from weaklink.harness.interfaces.workload import Workload
-from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, NO_FAULT, ComponentSpec, Plan
 from weaklink.nemesis.actions import Nemesis
 from weaklink.nemesis.targets import is_node_name
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
@@ -326,10 +326,13 @@ def build_fault(
     `index` is the fault's position in the plan's `nemesis` list, and `name` identifies it in the
     history.
     """
+    from weaklink.nemesis.episodes.no_fault import build_empty_package
     from weaklink.nemesis.faults import REGISTRY as FAULTS
     from weaklink.nemesis.faults.custom import build_custom_package
     from weaklink.nemesis.schedule.package import build_package
 
+    if fault.name == NO_FAULT:
+        return build_empty_package(fault.options, name)
     if is_import_path(fault.name):
         build = partial(build_custom_package, import_plugin(fault.name))
     elif fault.name in FAULTS:

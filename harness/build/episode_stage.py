@@ -11,8 +11,7 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.build.state_rounds import make_trial_settings
-from weaklink.harness.generator.base import thread_mask
-from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate
+from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate, hurry
 from weaklink.harness.generator.script import (
     EventTap,
     Script,
@@ -31,8 +30,9 @@ from weaklink.harness.interfaces.driver import (
 )
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage, ServiceReport
+from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
-from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, IdleClients, VisitResult
+from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, VisitResult
 from weaklink.nemesis.episodes.visits import EpisodeVisit, list_visits
 from weaklink.nemesis.recorded.episodes import (
     EPISODE_END_F,
@@ -106,8 +106,16 @@ class EpisodeStage:
             built.faults,
             self._observer,
             self._is_over,
-            self._reserve_clients,
+            ClientLoad(
+                self._gate,
+                recovery.report.homes,
+                is_flexible=built.workload.supports_pinned_clients,
+            ),
         )
+
+    def hurry(self, ops: gen.Generator) -> gen.Generator:
+        """Return the workload's rate-limited operations, which a visit may then send sooner."""
+        return hurry(self._gate, ops)
 
     def build(self, workload: gen.Generator) -> gen.Generator:
         """Return the generator of the stage. `workload` uses only the clients' threads."""
@@ -122,15 +130,6 @@ class EpisodeStage:
 
     def _is_over(self) -> bool:
         return self._has_reached_event_limit or self._has_alarm()
-
-    def _reserve_clients(self, idle: IdleClients) -> None:
-        """Keep some clients idle, if the workload can do without any client."""
-        threads = []
-        if self._built.workload.supports_pinned_clients:
-            homes = self._recovery.report.homes
-            for node, share in idle.items():
-                threads += [thread for thread, home in enumerate(homes) if home == node][share]
-        self._gate.reserved_threads = thread_mask(threads)
 
     def _run_visits(self) -> Script[None]:
         plan = self._built.plan
@@ -195,6 +194,8 @@ class EpisodeStage:
             nodes=result.nodes,
             skipped_faults=tuple(result.skipped_faults),
             failover=result.failover,
+            failover_time=result.failover_time,
+            missed_effect=result.missed_effect,
             healed_at=result.healed_at,
             recovery_time=recovery_time,
             replicas=replicas,

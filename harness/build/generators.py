@@ -155,7 +155,7 @@ class GeneratorBuilder:
         recovery = RecoveryChecks(self._report, check, self._watcher, self._timeout)
         stage = EpisodeStage(self._built, self._runner, recovery, self._has_alarm)
         self._episode_stage = stage
-        workload = self._route_requests(self._pin_clients(gen.clients(ops)))
+        workload = self._route_requests(self._pin_clients(gen.clients(stage.hurry(ops))))
         return stage.build(back_off(OUTAGE_GAP, workload) if self._runs_processes else workload)
 
     def _build_main_phase(self, ops: gen.Generator) -> gen.Generator:

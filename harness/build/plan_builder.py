@@ -219,7 +219,13 @@ class PlanBuilder:
         def explain_unavailable(fault: ComponentSpec) -> str:
             return explain_unavailable_fault(plan, system, get_fault_type(fault.name).name)
 
-        self.plan = expand_standard_test(plan, system, explain_unsupported, explain_unavailable)
+        self.plan = expand_standard_test(
+            plan,
+            system,
+            explain_unsupported,
+            explain_unavailable,
+            has_independent_clients=bool(self._workload and self._workload.supports_pinned_clients),
+        )
         if not self.plan.nemesis:
             message = "no episode of the standard test is left"
             self._errors.append(OptionError(("nemesis",), message, OptionCode.CONFLICT))

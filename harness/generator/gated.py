@@ -10,9 +10,13 @@ from weaklink.harness.generator.base import (
     PENDING,
     Context,
     Generator,
+    GeneratorLike,
     GeneratorStep,
     Pending,
+    WrapperGenerator,
+    to_generator,
 )
+from weaklink.harness.generator.timing import BurstGenerator, PacedGenerator
 from weaklink.harness.history.op import Op
 
 
@@ -23,11 +27,24 @@ class WorkloadGate(Struct):
         is_open: Whether it may emit operations.
         is_listening: Whether the clients' events are its own. It sees all other events.
         reserved_threads: The bit mask of the threads that look busy to it.
+        max_pending: How many of the clients may have a pending operation.
+        quota: How many more operations it may emit. While this is set, `hurry` lifts its rate.
     """
 
     is_open: bool = False
     is_listening: bool = False
     reserved_threads: int = 0
+    max_pending: int | None = None
+    quota: int | None = None
+
+    def admits(self, ctx: Context) -> bool:
+        """Return whether the workload may emit an operation now."""
+        if not self.is_open or self.quota == 0:
+            return False
+        if self.max_pending is None:
+            return True
+        busy_clients = (ctx.all & ~ctx.free) >> 1  # The first bit is the nemesis.
+        return busy_clients.bit_count() < self.max_pending
 
 
 class GatedWorkload(Struct, frozen=True):
@@ -45,13 +62,15 @@ class GatedWorkload(Struct, frozen=True):
         if step is None:
             return None
         wait, control = step
-        if type(wait) is not Pending or not self.gate.is_open:
+        if type(wait) is not Pending or not self.gate.admits(ctx):
             return wait, GatedWorkload(control, self.workload, self.gate)
         if self.gate.reserved_threads:
             ctx = replace(ctx, free=ctx.free & ~self.gate.reserved_threads)
         result, workload = self.workload.op(ctx) or (PENDING, NOTHING)
         if type(result) is Pending:
             result = Pending(min(wait.at, result.at))
+        elif self.gate.quota:
+            self.gate.quota -= 1
         return result, GatedWorkload(control, workload, self.gate)
 
     def update(self, ctx: Context, event: Op) -> Generator:
@@ -61,3 +80,26 @@ class GatedWorkload(Struct, frozen=True):
         if workload.wants_events and (self.gate.is_listening or not event.is_client):
             workload = workload.update(ctx, event)
         return GatedWorkload(control, workload, self.gate)
+
+
+class _Hurried(WrapperGenerator, frozen=True):
+    gate: WorkloadGate
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        inner = _make_due(self.inner) if self.gate.quota else self.inner
+        step = inner.op(ctx)
+        if step is None:
+            return None
+        result, inner = step
+        return result, self if inner is self.inner else _Hurried(inner, self.gate)
+
+
+def _make_due(source: Generator) -> Generator:
+    if isinstance(source, BurstGenerator):
+        return replace(source, paced=_make_due(source.paced))
+    return replace(source, due=-1) if isinstance(source, PacedGenerator) else source
+
+
+def hurry(gate: WorkloadGate, paced: GeneratorLike) -> Generator:
+    """Emit the ops of a rate-limited generator without their gaps, while `gate` has a quota."""
+    return _Hurried(to_generator(paced), gate)

@@ -49,6 +49,7 @@ PROGRAM = "program"  # The system of a plan that gives a `command` instead of a 
 SERVICES = "services"  # The system of a plan with several kinds of processes.
 NO_WORKLOAD = "none"  # The workload of a system that a test starts, and then uses directly.
 STANDARD_TEST = "standard"  # The entry of `nemesis` that stands for the standard episodes.
+NO_FAULT = "none"  # The entry with which an episode only runs the clients.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
 DEFAULT_CONCURRENCY = 10

@@ -7,6 +7,7 @@ over in each visit.
 
 - `visits` lists a plan's visits.
 - `pacing` performs one, and learns from the clients' results when to continue.
+- `load` decides which clients send requests meanwhile, and `no_fault` is the entry `none`.
 - `schedules` runs the faults that have schedules.
 - `standard` has the episodes that `nemesis: standard` stands for.
 

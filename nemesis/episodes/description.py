@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec, Plan
 from weaklink.nemesis.episodes.visits import group_episodes, list_visits
 from weaklink.nemesis.targets import TARGET_KEYS, TOGETHER
 
@@ -53,7 +53,8 @@ def _describe_fault(fault: ComponentSpec, *, is_first: bool) -> str:
         for key, value in fault.options.items()
         if key not in hidden
     ]
-    return f"{fault.name} ({', '.join(options)})" if options else fault.name
+    name = "no fault" if fault.name == NO_FAULT else fault.name
+    return f"{name} ({', '.join(options)})" if options else name
 
 
 def _format_value(value: object) -> str:

@@ -10,9 +10,10 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan
-from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_fault_type
+from weaklink.harness.plan.schema import NO_FAULT, STANDARD_TEST, ComponentSpec, Plan
+from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_declared_name, get_fault_type
 from weaklink.nemesis.episodes.standard import (
+    ONE_CLIENT,
     POWER_FAILURE,
     count_nodes,
     list_replicas,
@@ -40,6 +41,8 @@ def expand_standard_test(
     system: System,
     explain_unsupported: FaultObstacle,
     explain_unavailable: FaultObstacle,
+    *,
+    has_independent_clients: bool,
 ) -> Plan:
     """Return a plan that lists episodes in place of `standard`, and says which ones it lacks.
 
@@ -48,6 +51,7 @@ def expand_standard_test(
         system: Its system.
         explain_unsupported: Says why the system or the driver rules a fault out.
         explain_unavailable: Says why this machine cannot inject a fault.
+        has_independent_clients: Whether no client of the workload waits for another.
     """
     expected = _list_expected_faults(system)
     faults = []
@@ -58,7 +62,9 @@ def expand_standard_test(
         return _explain_untolerated(fault, plan, system) or explain_unsupported(fault)
 
     for episode in list_standard_episodes(system):
-        names = {get_fault_type(fault.name, fault.options).name for fault in episode.faults}
+        names = {get_declared_name(fault.name, fault.options) for fault in episode.faults}
+        if episode.name == ONE_CLIENT and not has_independent_clients:
+            continue
         if episode.name in excluded or count_nodes(system) < episode.min_nodes:
             continue
         if not names <= expected or len(list_replicas(system)) < episode.min_replicas:
@@ -86,12 +92,14 @@ def expand_standard_test(
 
 
 def _find_reason(faults: Sequence[ComponentSpec], explain: FaultObstacle) -> str:
-    return next(filter(None, map(explain, faults)), "")
+    reasons = (explain(fault) for fault in faults if fault.name != NO_FAULT)
+    return next(filter(None, reasons), "")
 
 
 def _list_expected_faults(system: System) -> set[str]:
     """Return the faults that the test has, unless there is a reason against them."""
-    return {*list_default_faults(system), *STORAGE_FAULTS, *system.capabilities.tolerated_faults}
+    tolerated = system.capabilities.tolerated_faults
+    return {NO_FAULT, *list_default_faults(system), *STORAGE_FAULTS, *tolerated}
 
 
 def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> str:

@@ -7,11 +7,13 @@ from collections.abc import Collection, Hashable
 
 from msgspec import convert
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import classify_outcome, is_local
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
+from weaklink.harness.interfaces.driver import NODE_LOST
 from weaklink.harness.interfaces.service_check import MIN_FAILURES, ServiceReport
 from weaklink.nemesis.actions import FaultReport
 from weaklink.nemesis.recorded.intervals import parse_role_report
@@ -27,18 +29,25 @@ class ServiceObserver:
 
     Attributes:
         has_served: Whether an update has been sent and served since the last `watch`.
-        has_requests: Whether any request has been sent since then.
         fault_reports: The latest report of each package.
         first_targets: The nodes that each package has hit first, until the dictionary is cleared.
         reported_roles: The roles that any node has had.
+        roles: The latest role of each node.
+        asked_nodes: The nodes to which a request has been sent since the last `watch`.
+        lost_nodes: The nodes that have exited by themselves, and that nothing has restarted.
+        outage: The time from the first update since the last `watch` until one was served.
     """
 
     def __init__(self, report: ServiceReport) -> None:
         self.has_served = False
-        self.has_requests = False
         self.fault_reports: dict[str, FaultReport] = {}
         self.first_targets: dict[str, tuple[NodeId, ...]] = {}
         self.reported_roles: set[str] = set()
+        self.roles: dict[NodeId, str] = {}
+        self.asked_nodes: set[NodeId] = set()
+        self.lost_nodes: set[NodeId] = set()
+        self.outage: Nanos = 0
+        self._first_update: Nanos | None = None
         self._report = report
         self._ignored_nodes: Collection[NodeId] = ()
         self._pending: dict[ProcessId, Op] = {}
@@ -49,7 +58,9 @@ class ServiceObserver:
     def watch(self, ignored_nodes: Collection[NodeId] = ()) -> None:
         """Start over, and from now on disregard what `ignored_nodes` serve."""
         self.has_served = False
-        self.has_requests = False
+        self.asked_nodes.clear()
+        self.outage = 0
+        self._first_update = None
         self._ignored_nodes = ignored_nodes
         self._pending.clear()
         self._recent_keys.clear()
@@ -63,26 +74,54 @@ class ServiceObserver:
     def record(self, event: Op) -> None:
         """Process the next event of the history."""
         if event.process == NEMESIS and is_fault_report(event):
-            package = find_package_name(event)
-            report = convert(event.value, FaultReport)
-            self.fault_reports[package] = report
-            if report.state == "installed":
-                self.first_targets.setdefault(package, report.targets)
+            self._record_fault(event)
         elif not event.is_client:
-            if role := parse_role_report(event):
-                self.reported_roles.add(role[0])
+            self._record_observation(event)
         elif is_local(event):
             return
         elif event.type == INVOKE:
-            self.has_requests = True
-            self._sends_updates |= not is_read(event)
-            self._pending[event.process] = event
-            if not is_read(event) and self._report.find_node(event) not in self._ignored_nodes:
-                self._recent_keys.append(event.key)
+            self._record_request(event)
         elif invocation := self._pending.pop(event.process, None):
-            node = event.node or self._report.find_node(invocation)
-            is_evidence = not (self._sends_updates and is_read(invocation))
-            is_served = classify_outcome(event).is_served
-            if is_evidence and is_served and node not in self._ignored_nodes:
-                self.has_served = True
-                self._served_keys.add(invocation.key)
+            self._record_answer(invocation, event)
+
+    def _record_fault(self, event: Op) -> None:
+        package = find_package_name(event)
+        report = convert(event.value, FaultReport)
+        self.fault_reports[package] = report
+        if report.state == "installed":
+            self.first_targets.setdefault(package, report.targets)
+        # The fault may have restarted them. If not, the driver reports them again.
+        self.lost_nodes.difference_update(report.targets)
+
+    def _record_observation(self, event: Op) -> None:
+        if event.node is None:
+            return
+        if role := parse_role_report(event):
+            self.reported_roles.add(role[0])
+            self.roles[event.node] = role[0]
+        elif event.f == "state" and event.value == NODE_LOST:
+            self.lost_nodes.add(event.node)
+
+    def _record_request(self, invocation: Op) -> None:
+        node = self._report.find_node(invocation)
+        self.asked_nodes.add(node)
+        self._pending[invocation.process] = invocation
+        if is_read(invocation):
+            return
+        self._sends_updates = True
+        if node not in self._ignored_nodes:
+            self._recent_keys.append(invocation.key)
+            if self._first_update is None:
+                self._first_update = invocation.time
+
+    def _record_answer(self, invocation: Op, completion: Op) -> None:
+        node = completion.node or self._report.find_node(invocation)
+        is_evidence = not (self._sends_updates and is_read(invocation))
+        if not is_evidence or node in self._ignored_nodes:
+            return
+        if not classify_outcome(completion).is_served:
+            return
+        if not self.has_served and self._first_update is not None:
+            self.outage = completion.time - self._first_update
+        self.has_served = True
+        self._served_keys.add(invocation.key)

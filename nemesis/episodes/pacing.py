@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from msgspec import Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import convert_options
 from weaklink.harness.generator.script import Script, ScriptRunner
 from weaklink.harness.generator.threads import PackageThread
 from weaklink.harness.history.node_state import NodeId
@@ -18,8 +19,10 @@ from weaklink.harness.interfaces.service_check import (
     START_TIMEOUT,
 )
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.plan.schema import NO_FAULT, UNLIMITED_RATE, ComponentSpec, Plan
 from weaklink.nemesis.catalog import NodeEffect, get_fault_type
+from weaklink.nemesis.episodes.load import ClientLoad
+from weaklink.nemesis.episodes.no_fault import NoFaultOptions
 from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.schedules import schedule_visit
 from weaklink.nemesis.episodes.visits import EpisodeVisit, has_own_targets
@@ -42,9 +45,21 @@ COOL_DOWN_TIMEOUT = 2 * SECOND
 BRIEF_SERVICE = 100 * MS
 # A system without failover serves at once during a fault, or not at all.
 NO_FAILOVER_TIMEOUT = SECOND
+# Once a failover has been missed, the run cannot pass. This still outlasts most elections.
+MIN_SHORT_WAIT = 2 * SECOND
+MIN_OUTAGE = 100 * MS  # No failure detector is quicker, so a shorter gap shows no failover.
 MAX_HEAL_ATTEMPTS = 5
+VOLLEY_SIZE = 12  # Several requests for each node and key, but too few to overload a small server.
+VOLLEY_INTERVAL = 30 * MS  # Unless the plan has a `rate`, which the volleys then keep on average.
 
-IdleClients = Mapping[NodeId, slice]  # Which of the clients of each node must not send requests.
+# The later of two outcomes in this list stands for a visit that had both.
+_FAILOVER_RANKS = (
+    FailoverOutcome.NOT_EXPECTED,
+    FailoverOutcome.NOT_NEEDED,
+    FailoverOutcome.SERVED,
+    FailoverOutcome.ABSENT,
+    FailoverOutcome.UNSERVED,
+)
 _HALF = slice(1, None, 2)
 _ALL_BUT_ONE = slice(1, None)
 _ALL = slice(None)
@@ -57,6 +72,12 @@ class VisitResult(Struct):
     skipped_faults: list[str] = []
     failover: FailoverOutcome = FailoverOutcome.NOT_EXPECTED
     healed_at: Nanos = 0
+    failover_time: Nanos | None = None
+    missed_effect: str = ""
+
+    def record(self, failover: FailoverOutcome) -> None:
+        """Note the outcome of one more wait for the other nodes."""
+        self.failover = max(self.failover, failover, key=_FAILOVER_RANKS.index)
 
 
 class _ActiveFault(Struct, frozen=True):
@@ -65,6 +86,7 @@ class _ActiveFault(Struct, frozen=True):
     package: NemesisPackage
     nodes_out: frozenset[NodeId] = frozenset()
     stops_nodes: bool = False
+    roles: frozenset[str] = frozenset()  # Those that `nodes_out` had before.
 
 
 class EpisodePacer:
@@ -76,7 +98,12 @@ class EpisodePacer:
         packages: Its faults.
         observer: Receives the events of the workload and the faults.
         is_over: Returns whether the run must end as soon as it can.
-        reserve_clients: Keeps some clients idle, until its next call.
+        load: Decides which clients send requests.
+        has_missed_failover: Whether the other nodes have ever failed to serve when they should.
+            Later visits then wait only briefly.
+        longest_failover: The longest time that they have needed, which sets that brief wait.
+
+    The last two are also attributes, with which a test can continue on another cluster.
     """
 
     def __init__(
@@ -86,28 +113,33 @@ class EpisodePacer:
         packages: Sequence[NemesisPackage],
         observer: ServiceObserver,
         is_over: Callable[[], bool],
-        reserve_clients: Callable[[IdleClients], None],
+        load: ClientLoad,
+        *,
+        has_missed_failover: bool = False,
+        longest_failover: Nanos = 0,
     ) -> None:
+        self.has_missed_failover = has_missed_failover
+        self.longest_failover = longest_failover
         self._plan = plan
         self._system = system
         self._packages = packages
         self._observer = observer
         self._is_over = is_over
-        self._reserve_clients = reserve_clients
+        self._load = load
         self._runner = ScriptRunner()
         self._warm_up = FIRST_WARM_UP
         self._service_timeout = max(SERVICE_TIMEOUT, plan.recovery_time or 0)
         self._restart_timeout = max(START_TIMEOUT, self._service_timeout)
         if isinstance(system, ExternalSystem):  # The majority may need a replica that is behind.
             self._restart_timeout += system.capabilities.max_replica_stall
-        self._longest_failover: Nanos = 0
-        self._has_missed_failover = False  # The run can then no longer pass, so it waits less.
         self._awaits_all_keys = True
         self._active: list[_ActiveFault] = []
 
     def perform(self, visit: EpisodeVisit, result: VisitResult) -> gen.Generator:
         """Return the operations of a visit, which record in `result` what happens."""
         run = self._run_schedules if visit.has_schedules else self._run_visit
+        if all(self._plan.nemesis[index].name == NO_FAULT for index in visit.entries):
+            run = self._run_without_faults
         return gen.nemesis(self._runner.run(run(visit, result)))
 
     def _run_schedules(self, visit: EpisodeVisit, result: VisitResult) -> Script[None]:
@@ -128,6 +160,41 @@ class EpisodePacer:
         ]
         yield from self._await_service(COOL_DOWN_TIMEOUT, interval=BRIEF_POLL_INTERVAL)
 
+    def _run_without_faults(self, visit: EpisodeVisit, result: VisitResult) -> Script[None]:
+        for index in visit.entries:
+            yield from self._run_clients(self._plan.nemesis[index])
+        self._warm_up = WARM_UP
+        result.healed_at = self._runner.now
+
+    def _run_clients(self, entry: ComponentSpec) -> Script[None]:
+        """Run the clients as an entry `none` says, and until each node has had a request."""
+        options = convert_options(NoFaultOptions, entry.options)
+        observer = self._observer
+        self._load.limit(options.concurrency or None)
+        yield from self._await_service(self._service_timeout, interval=BRIEF_POLL_INTERVAL)
+        if options.concurrency or not self._load.is_flexible:
+            yield gen.sleep(options.duration)
+        else:
+            yield from self._send_volleys(options.duration)
+        if self._load.is_flexible and not self._plan.route:
+            homes = set(self._load.homes)
+            yield from self._await(lambda: observer.asked_nodes >= homes, MIN_RECOVERY_TIME)
+        self._load.restore()
+
+    def _send_volleys(self, duration: Nanos) -> Script[None]:
+        """Send requests in groups, because at an even rate those to a quick server rarely race."""
+        rate = self._plan.rate
+        if rate == UNLIMITED_RATE:
+            yield gen.sleep(duration)
+            return
+        interval = VOLLEY_INTERVAL if rate is None else round(VOLLEY_SIZE * SECOND / rate)
+        end = self._runner.now + duration
+        self._load.limit(VOLLEY_SIZE)
+        while self._runner.now < end and not self._is_over():
+            self._load.send_volley(VOLLEY_SIZE)
+            yield gen.sleep(interval)
+        self._load.restore()
+
     def _run_visit(self, visit: EpisodeVisit, result: VisitResult) -> Script[None]:
         yield from self._await_service(self._service_timeout)
         yield gen.sleep(self._warm_up)
@@ -137,7 +204,7 @@ class EpisodePacer:
             yield from self._inject(visit, index, result)
             if result.skipped_faults:
                 break
-        self._reserve_clients({})
+        self._load.reserve({})
         yield from self._heal_all(result)
         yield from self._await_service(COOL_DOWN_TIMEOUT)
         yield gen.sleep(COOL_DOWN)
@@ -145,6 +212,9 @@ class EpisodePacer:
     def _inject(self, visit: EpisodeVisit, index: int, result: VisitResult) -> Script[None]:
         """Start the fault at `index` of the plan's `nemesis`, and wait until the next is due."""
         fault = self._plan.nemesis[index]
+        if fault.name == NO_FAULT:
+            yield from self._run_clients(fault)
+            return
         package = self._packages[index]
         part = package.episode_part
         assert isinstance(part, EpisodePart)
@@ -156,6 +226,7 @@ class EpisodePacer:
         if stops_nodes and not has_own_targets(fault) and self._stopped_nodes & set(result.nodes):
             yield from self._recover_briefly(result)
 
+        roles = dict(self._observer.roles)
         yield PackageThread(
             gen.to_generator(part.injections.begin(target, part.duration)), package.name
         )
@@ -167,7 +238,8 @@ class EpisodePacer:
             result.skipped_faults.append(package.name)
             return
         nodes_out = frozenset(report.targets if _takes_nodes_out(fault, target) else ())
-        self._active.append(_ActiveFault(package, nodes_out, stops_nodes))
+        roles_out = frozenset(roles[node] for node in nodes_out if node in roles)
+        self._active.append(_ActiveFault(package, nodes_out, stops_nodes, roles_out))
         if is_first:
             result.nodes = report.targets
         if not part.duration:
@@ -176,18 +248,18 @@ class EpisodePacer:
         if nodes_out and index != visit.entries[-1] and part.duration < BRIEF_SERVICE:
             # More than a few updates would bury the state that the next fault is meant to find.
             serving = set(self._system.nodes) - self._nodes_out
-            yield from self._await_failover(result, self._service_timeout, quiet_nodes=serving)
-            self._reserve_clients(dict.fromkeys(serving, _ALL))
+            yield from self._await_failover(result, quiet_nodes=serving)
+            self._load.reserve(dict.fromkeys(serving, _ALL))
             yield gen.sleep(part.duration)
             return
         if nodes_out:
             # The requests that matter most reach those nodes just after the failover. By then, all
             # of their clients would be waiting for answers, or would have reconnected or left.
-            self._reserve_clients(dict.fromkeys(self._nodes_out, _HALF))
-            yield from self._await_failover(result, self._service_timeout)
-        self._reserve_clients({})
+            self._load.reserve(dict.fromkeys(self._nodes_out, _HALF))
+            yield from self._await_failover(result)
+        self._load.reserve({})
         yield from self._hold(part.duration)
-        if result.failover is FailoverOutcome.SERVED:
+        if result.failover in (FailoverOutcome.SERVED, FailoverOutcome.NOT_NEEDED):
             yield from self._hold_for_other_keys(part.duration)
 
     @property
@@ -200,7 +272,7 @@ class EpisodePacer:
 
     @property
     def _ample_failover_time(self) -> Nanos:
-        return max(MIN_RECOVERY_TIME, 2 * self._longest_failover)
+        return max(MIN_RECOVERY_TIME, 2 * self.longest_failover)
 
     def _choose_target(
         self, fault: ComponentSpec, part: EpisodePart, first_nodes: Sequence[NodeId]
@@ -218,39 +290,52 @@ class EpisodePacer:
         return NodeSetTarget(name_nodes(first_nodes))
 
     def _await_failover(
-        self, result: VisitResult, timeout: Nanos, quiet_nodes: Collection[NodeId] = ()
+        self,
+        result: VisitResult,
+        quiet_nodes: Collection[NodeId] = (),
+        *,
+        after_restart: bool = False,
     ) -> Script[None]:
         """Wait until the other nodes serve updates, or until it is clear that they will not."""
         if self._nodes_out.issuperset(self._system.nodes):
             return
+        timeout = self._restart_timeout if after_restart else self._service_timeout
         is_expected = self._expects_failover()
         if not self._system.capabilities.fails_over:
             timeout = NO_FAILOVER_TIMEOUT
         elif not is_expected:
             timeout = MIN_RECOVERY_TIME
-        elif self._has_missed_failover:
-            timeout = min(timeout, self._ample_failover_time)
+        elif self.has_missed_failover:
+            timeout = min(timeout, max(MIN_SHORT_WAIT, 2 * self.longest_failover))
         start = self._runner.now
-        has_served = yield from self._await_service(timeout, quiet_nodes)
-        if has_served:
-            self._longest_failover = max(self._longest_failover, self._runner.now - start)
-        if self._is_over() or result.failover is FailoverOutcome.UNSERVED:
+        if (yield from self._await_service(timeout, quiet_nodes)):
+            waited = self._runner.now - start
+            self.longest_failover = max(self.longest_failover, waited)
+            result.failover_time = max(result.failover_time or 0, waited)
+            has_taken_over = not after_restart and self._has_taken_over()
+            result.record(FailoverOutcome.SERVED if has_taken_over else FailoverOutcome.NOT_NEEDED)
+        elif self._is_over():
             return
-        if has_served:
-            result.failover = FailoverOutcome.SERVED
         elif is_expected:
-            result.failover = FailoverOutcome.UNSERVED
-            self._has_missed_failover = True
+            result.record(FailoverOutcome.UNSERVED)
+            self.has_missed_failover = True
+        elif self._has_majority(self._nodes_out):
+            result.record(FailoverOutcome.ABSENT)
+
+    def _has_taken_over(self) -> bool:
+        """Return whether the nodes that now serve had depended on those that are out."""
+        if roles := {role for fault in self._active for role in fault.roles}:
+            return roles != {"follower"}
+        return self._observer.outage >= MIN_OUTAGE
 
     def _expects_failover(self) -> bool:
-        system = self._system
-        if (
-            not system.capabilities.fails_over
-            or self._plan.thresholds.min_ok_ops_during_faults == 0
-        ):
+        if not self._system.capabilities.fails_over:
             return False
-        nodes_out = self._nodes_out
-        groups = system.services.values() or [system.nodes]
+        is_demanded = self._plan.thresholds.min_ok_ops_during_faults != 0
+        return is_demanded and self._has_majority(self._nodes_out)
+
+    def _has_majority(self, nodes_out: set[NodeId]) -> bool:
+        groups = self._system.services.values() or [self._system.nodes]
         return all(2 * len(nodes_out.intersection(group)) < len(group) for group in groups)
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
@@ -260,26 +345,26 @@ class EpisodePacer:
             return
         if not self._expects_failover():
             return
-        self._reserve_clients(dict.fromkeys(self._nodes_out, _HALF))
+        self._load.reserve(dict.fromkeys(self._nodes_out, _HALF))
         # If they are never served, they have no failover, and later visits need not wait for one.
         self._awaits_all_keys = yield from self._await(
             lambda: not observer.has_stalled_key(), self._service_timeout
         )
-        self._reserve_clients({})
+        self._load.reserve({})
         yield from self._hold(duration)
 
     def _hold(self, duration: Nanos) -> Script[None]:
         """Wait for `duration`, and for longer if no client has sent a request by then."""
         self._observer.watch(self._nodes_out)
         yield gen.sleep(duration)
-        yield from self._await(lambda: self._observer.has_requests, MIN_RECOVERY_TIME)
+        yield from self._await(lambda: bool(self._observer.asked_nodes), MIN_RECOVERY_TIME)
 
     def _recover_briefly(self, result: VisitResult) -> Script[None]:
         """Heal the faults so far, and let the system serve a few updates."""
-        self._reserve_clients(dict.fromkeys(self._system.nodes, _ALL_BUT_ONE))
+        self._load.reserve(dict.fromkeys(self._system.nodes, _ALL_BUT_ONE))
         yield from self._heal_all(result)
         yield from self._await_service(self._service_timeout, quiet_nodes=self._system.nodes)
-        self._reserve_clients(dict.fromkeys(self._system.nodes, _ALL))
+        self._load.reserve(dict.fromkeys(self._system.nodes, _ALL))
 
     def _heal_all(self, result: VisitResult) -> Script[None]:
         """End the faults that leave nodes running, and then restart nodes in reverse order."""
@@ -291,7 +376,7 @@ class EpisodePacer:
             self._active.remove(fault)
             if fault.stops_nodes and self._active and self._expects_failover():
                 # Those that have returned must serve before the rest can repair their state.
-                yield from self._await_failover(result, self._restart_timeout)
+                yield from self._await_failover(result, after_restart=True)
                 yield gen.sleep(BRIEF_SERVICE)
         result.healed_at = self._runner.now
 
@@ -313,14 +398,24 @@ class EpisodePacer:
         """Wait until an update is served, at first with only one client of each quiet node."""
         observer = self._observer
         observer.watch(self._nodes_out)
+
+        def is_decided() -> bool:
+            return observer.has_served or self._has_lost_servers()
+
         if quiet_nodes:
-            self._reserve_clients(dict.fromkeys(quiet_nodes, _ALL_BUT_ONE))
+            self._load.reserve(dict.fromkeys(quiet_nodes, _ALL_BUT_ONE))
             quiet_time = min(timeout, self._ample_failover_time)
-            if (yield from self._await(lambda: observer.has_served, quiet_time)):
-                return True
-            self._reserve_clients({})  # Those few clients may be stuck, or only read.
+            if (yield from self._await(is_decided, quiet_time)):
+                return observer.has_served
+            self._load.reserve({})  # Those few clients may be stuck, or only read.
             timeout -= quiet_time
-        return (yield from self._await(lambda: observer.has_served, timeout, interval))
+        yield from self._await(is_decided, timeout, interval)
+        return observer.has_served
+
+    def _has_lost_servers(self) -> bool:
+        """Return whether so many nodes have exited that no failover can be expected any more."""
+        lost_nodes = self._observer.lost_nodes - self._nodes_out
+        return bool(lost_nodes) and not self._has_majority(lost_nodes | self._nodes_out)
 
     def _await(
         self, condition: Callable[[], bool], timeout: Nanos, interval: Nanos = POLL_INTERVAL

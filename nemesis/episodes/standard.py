@@ -11,11 +11,12 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec
 from weaklink.nemesis.episodes.visits import list_default_targets, list_tested_services
 from weaklink.nemesis.targets import ONE_OF, OTHERS, SOME_OTHERS, TOGETHER, TargetName
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
+ONE_CLIENT = "one-client"
 POWER_FAILURE = "power-failure"  # To exclude this episode is to exclude all that cut the power.
 DEFAULT_CLIENT_TIMEOUT = SECOND
 DEFAULT_CLOCK_STEP = 30 * SECOND  # It outlasts the leases of most systems.
@@ -74,6 +75,9 @@ def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
     lag = {"delay": _format(0.9 * timeout), "clients": False}
     all_nodes = select_all_nodes(system)
 
+    # What is wrong without concurrency, or without faults, is the easiest to debug.
+    yield StandardEpisode(ONE_CLIENT, (_fault(NO_FAULT, "500ms", concurrency=1),))
+    yield StandardEpisode("no-faults", (_fault(NO_FAULT, "1s"),))
     # An old leader runs beside a new one, and its clients stay with it.
     yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
     # It returns while its clients still wait for updates that the others have replaced, and while

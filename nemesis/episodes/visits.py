@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.history.node_state import NodeId
@@ -24,6 +25,7 @@ from weaklink.nemesis.targets import (
     PairsTarget,
     Target,
     TargetName,
+    dump_targets,
     parse_targets,
 )
 
@@ -72,6 +74,22 @@ def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:
             targets = [NodeSetTarget(())]  # A user's fault picks its own nodes.
         visits += [EpisodeVisit(name, entries, target) for target in targets]
     return visits
+
+
+def keep_visits(plan: Plan, system: System, visits: Collection[EpisodeVisit]) -> Plan:
+    """Return a plan that has only some of the visits of `plan`, in their original order."""
+    all_visits = list_visits(plan, system)
+    faults = []
+    for name, entries in group_episodes(plan.nemesis):
+        planned = [visit for visit in all_visits if visit.name == name]
+        kept = [visit.target for visit in planned if visit in visits]
+        if not kept:
+            continue
+        first, *later = (plan.nemesis[index] for index in entries)
+        if len(kept) < len(planned):
+            first = replace(first, options={**first.options, **dump_targets(kept)})
+        faults += [first, *later]
+    return replace(plan, nemesis=tuple(faults))
 
 
 def _find_sole_target(fault: ComponentSpec, system: System) -> Target:

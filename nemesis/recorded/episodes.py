@@ -56,7 +56,9 @@ class FailoverOutcome(StrEnum):
     """Whether the other nodes served updates while an episode's faults took some nodes out."""
 
     SERVED = "served"
+    NOT_NEEDED = "not-needed"  # They served, but nothing shows that they had to take over.
     UNSERVED = "unserved"
+    ABSENT = "absent"  # They did not serve, and the plan or the system says that they need not.
     NOT_EXPECTED = "not-expected"  # No node was out, too few were left, or there is no failover.
 
 
@@ -79,6 +81,8 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
         healed_at: When its last fault had been healed.
         recovery_time: For how long after that the service check failed, or None if it never passed.
         replicas: Whether the replicas agreed afterward.
+        failover_time: The longest wait until the other nodes served, if they ever did.
+        missed_effect: What its faults were meant to bring about but did not, as a phrase.
     """
 
     nodes: tuple[NodeId, ...]
@@ -87,6 +91,8 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
     healed_at: Nanos
     recovery_time: Nanos | None
     replicas: ReplicaOutcome
+    failover_time: Nanos | None = None
+    missed_effect: str = ""
 
 
 class RecordedEpisode(Struct, frozen=True):

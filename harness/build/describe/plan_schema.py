@@ -18,6 +18,7 @@ from weaklink.harness.build.driver_providers import DRIVER_PROVIDERS
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.schema import (
+    NO_FAULT,
     STANDARD_TEST,
     LogRules,
     PlanDocument,
@@ -197,8 +198,8 @@ def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
     """Return the JSON Schema for one entry of a plan's `nemesis` list."""
     structs = {name: _require_options_type(factory) for name, factory in FAULTS.items()}
     schema = _component_schema(builder, "fault", structs, {}, {})
-    # The standard test is written like a fault, but is none.
-    names = _name_schema([*structs, STANDARD_TEST])
+    # The standard test and `none` are written like faults.
+    names = _name_schema([*structs, STANDARD_TEST, NO_FAULT])
     schema["else"] = schema["then"]["properties"]["fault"] = names
     schedule = {"properties": builder.build_struct(ScheduleOptions)["properties"]}
     schema["then"]["allOf"].append({"if": _has_key("fault", _PLUGIN), "then": schedule})

@@ -30,7 +30,11 @@ MAX_BRIEF_OPERATIONS = 5  # With more, a brief table has one column for all.
 MAX_BRIEF_NODES_WIDTH = 60
 _LEFT_ALIGNED = frozenset({"episode", "fault", "failover", "replicas", "nodes"})
 # The worst outcome of a row's episodes stands for all.
-_FAILOVER_TEXTS = {FailoverOutcome.UNSERVED: "NO", FailoverOutcome.SERVED: "yes"}
+_FAILOVER_TEXTS = {
+    FailoverOutcome.UNSERVED: "NO",
+    FailoverOutcome.ABSENT: "no",
+    FailoverOutcome.SERVED: "yes",
+}
 _REPLICA_TEXTS = {
     ReplicaOutcome.DIFFERENT: "DIFFER",
     ReplicaOutcome.BEHIND: "behind",
@@ -76,12 +80,15 @@ def tabulate_episodes(plan: Plan, history: History, faults: Sequence[FaultInterv
         outcomes = [visit.outcome for visit in visits if visit.outcome]
         failovers = {outcome.failover for outcome in outcomes}
         replicas = {outcome.replicas for outcome in outcomes}
+        periods = find_main_periods(visits, faults)
+        if not periods:  # The episode has no faults.
+            periods = [(visit.start, visit.outcome.healed_at) for visit in visits if visit.outcome]
         rows.append(
             CoverageRow(
                 name,
                 len(visits),
                 tuple(dict.fromkeys(visit.place for visit in visits)),
-                _count_successes(traffic, find_main_periods(visits, faults)),
+                _count_successes(traffic, periods),
                 next((worst for worst in _FAILOVER_TEXTS if worst in failovers), None),
                 next((worst for worst in _REPLICA_TEXTS if worst in replicas), None),
             )

@@ -428,3 +428,41 @@ def test_count_of_messages_accuses_no_lock_that_had_faults() -> None:
     result, _ = run(make_plan(ISOLATE | {"targets": "leader", "duration": "2s"}, **keys))
     assert result.exit_code == EXIT_UNKNOWN
     assert [gap.code for gap in result.results["messages"].gaps] == ["check-skipped"]
+
+
+def count_most_pending(history: History) -> int:
+    requests = get_ledger(history).select(RunStage.WORKLOAD)
+    return max(sum(a.start <= b.start < a.end for a in requests) for b in requests)
+
+
+def test_one_client_sends_at_a_time_and_reaches_every_node() -> None:
+    result, history = run(make_plan({"episode": "one", "fault": "none", "concurrency": 1}))
+    assert result.exit_code == EXIT_OK
+    assert count_most_pending(history) == 1
+    requests = get_ledger(history).select(RunStage.WORKLOAD)
+    assert {request.call.invoke.process % 3 for request in requests} == {0, 1, 2}
+    assert not find_fault_intervals(history)
+
+
+def test_requests_race_without_faults_but_keep_the_rate_of_the_plan() -> None:
+    result, history = run(make_plan({"episode": "all", "fault": "none", "duration": "4s"}, rate=12))
+    assert result.exit_code == EXIT_OK
+    assert count_most_pending(history) >= 10
+    assert len(get_ledger(history).select(RunStage.WORKLOAD)) < 5 * 12
+
+
+def test_only_the_loss_of_the_leader_shows_a_failover() -> None:
+    _, history = run(make_plan(ISOLATE))
+    leader, follower = (episode.outcome for episode in find_episodes(history))
+    assert (leader.failover, follower.failover) == ("served", "not-needed")
+    assert leader.failover_time > follower.failover_time
+
+
+def test_failover_that_the_plan_does_not_demand_is_recorded_as_absent() -> None:
+    def refuse_without_n2(request: StoreRequest) -> Any:
+        return not request.is_after and request.op.time > 1050 * MS and "unavailable"
+
+    thresholds = {"min_ok_ops": 1, "min_ok_ops_during_faults": 0}
+    result, history = run_crash(refuse_without_n2, thresholds=thresholds)
+    assert find_episodes(history)[0].outcome.failover is FailoverOutcome.ABSENT
+    assert result.exit_code == EXIT_OK

@@ -12,11 +12,11 @@ from weaklink.harness.build.build import build_plan, load_plan
 from weaklink.harness.build.describe.plan_description import describe_plan
 from weaklink.harness.machine.doctor import host_probes
 from weaklink.harness.plan.dump import dump_plan
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import NO_FAULT, Plan
 from weaklink.harness.search.random_plans import select_base_plans
-from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_fault_type
+from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_declared_name, get_fault_type
 from weaklink.nemesis.episodes.standard import list_standard_episodes
-from weaklink.nemesis.episodes.visits import group_episodes, list_visits
+from weaklink.nemesis.episodes.visits import group_episodes, keep_visits, list_visits
 
 PROGRAM = {
     "command": ["true", "{client}", "{peers}", "{data}"],
@@ -59,6 +59,8 @@ def list_targets(plan: Plan, episode: str) -> list[str]:
 def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> None:
     plan = load(PROGRAM)
     assert list_faults(plan).keys() == CORE | {
+        "one-client",
+        "no-faults",
         "isolate-briefly",
         "torn-write-all",
         "stale-candidate",
@@ -75,7 +77,7 @@ def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> No
 @pytest.mark.parametrize("system", ["raft", "craq", "zookeeper"])
 def test_each_fault_that_a_bundled_system_tolerates_has_an_episode(system: str) -> None:
     plan = load(system)
-    injected = {get_fault_type(fault.name, fault.options).name for fault in plan.nemesis}
+    injected = {get_declared_name(fault.name, fault.options) for fault in plan.nemesis} - {NO_FAULT}
     assert injected == build_plan(plan).system.capabilities.tolerated_faults.keys()
     assert not plan.excluded_episodes
 
@@ -171,6 +173,18 @@ def test_saved_plan_lists_its_episodes_and_loads_unchanged(tmp_path: Path) -> No
     assert (saved.nemesis, saved.excluded_episodes) == (plan.nemesis, plan.excluded_episodes)
 
 
+@pytest.mark.parametrize("first", [1, 3, -1])
+def test_plan_with_some_of_the_visits_can_be_saved(first: int, tmp_path: Path) -> None:
+    built = build_plan(load(PROGRAM))
+    kept = list_visits(built.plan, built.system)[first:]
+    path = tmp_path / "plan.yaml"
+    path.write_text(dump_plan(keep_visits(built.plan, built.system, kept)))
+    visits = list_visits(load_plan(path), built.system)
+    assert [(each.name, each.target) for each in visits] == [
+        (each.name, each.target) for each in kept
+    ]
+
+
 def test_own_episode_can_follow_the_standard_test() -> None:
     own = {"episode": "mine", "fault": "kill", "targets": {"one_of": ["n3", "majority"]}}
     plan = load(nemesis=["standard", own])
@@ -220,6 +234,8 @@ TIMED_KILL = KILL | {"at": "1s", "duration": "1s"}
         ({"nemesis": [KILL | {"targets": "others"}]}, "nemesis.0.targets"),
         ({"nemesis": [KILL | {"targets": "some-others"}]}, "nemesis.0.targets"),
         ({"nemesis": [{"fault": "kill", "at": "1s", "duration": "0s"}]}, "nemesis.0.duration"),
+        ({"nemesis": [{"fault": "none"}]}, "nemesis.0.episode"),
+        ({"nemesis": [{"episode": "a", "fault": "none", "targets": "n1"}]}, "nemesis.0.targets"),
         ({"ops": [{"at": "1s"}]}, "ops"),
     ],
 )

@@ -1,0 +1,35 @@
+"""The entry `fault: none`, with which an episode only runs the clients."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, UnsetType
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.options import Options, PositiveDuration, convert_options
+from weaklink.nemesis.schedule.composite import CompositeNemesis
+from weaklink.nemesis.schedule.package import DEFAULT_EPISODE_DURATION, NemesisPackage
+
+
+class NoFaultOptions(Options):
+    """Run the clients without a fault, as a part of an episode.
+
+    Attributes:
+        episode: The name of the episode.
+        duration: For how long the clients run.
+        concurrency: How many requests may be pending at a time. Without it, the clients send
+            volleys of simultaneous requests.
+    """
+
+    episode: Annotated[str, Meta(pattern=r"^[\w-]+$")]
+    duration: PositiveDuration = DEFAULT_EPISODE_DURATION
+    concurrency: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+
+
+def build_empty_package(entry: Mapping[str, Any], name: str) -> NemesisPackage:
+    """Validate the entry, and return a package that has no operations."""
+    convert_options(NoFaultOptions, entry)
+    nothing = gen.to_generator(None)
+    return NemesisPackage(name, CompositeNemesis({}, {}), nothing, nothing)
