@@ -16,11 +16,13 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.interfaces.workload import key_node_pairs
 from weaklink.workloads.keys import KeyPool
 
 OVERWRITE_RATIO = 0.25  # The fraction of cold writes that are the second update of their key.
-CHECKPOINT_READS = 48
+# A fast store serves these in 100 to 200 ms. An episode updates about 25 keys at the default rate.
+CHECKPOINT_READS = 96
+DELETED_KEY_READS = CHECKPOINT_READS // 4
+OLD_KEY_READS = CHECKPOINT_READS // 4
 CHECKPOINT_ATTEMPTS = 3  # The final reads cover what a checkpoint misses.
 CHECKPOINT_RETRY_DELAY = 10 * MS  # The system serves, so a failure is mostly a closed connection.
 
@@ -68,22 +70,48 @@ class ColdKeys:
         return updates
 
 
-def list_checkpoint_reads(
-    pool: KeyPool, cold: ColdKeys, nodes: Sequence[NodeId], rng: Random
-) -> gen.Generator:
-    """Return reads of a sample of the keys through each node.
+class KeyCheckpoint:
+    """Creates the reads that follow each episode, of which there are at most `CHECKPOINT_READS`."""
 
-    An episode most often damages what was written during it, so those cold keys get up to two
-    thirds of the reads. Deleted ones are rare, and get up to half of those. The other reads go to
-    keys of any age.
-    """
-    room = max(3, CHECKPOINT_READS // len(nodes))
-    updates = cold.take_recent_updates()
-    deleted = [key for key, f in updates.items() if f == "delete"]
-    keys = rng.sample(deleted, min(len(deleted), room // 3))
-    recent = [key for key in updates if key not in keys]
-    keys += rng.sample(recent, min(len(recent), room * 2 // 3 - len(keys)))
-    others = [key for key in (*pool.active, *pool.retired) if key not in keys]
-    keys += rng.sample(others, min(len(others), room - len(keys)))
-    reads = [invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)]
-    return gen.retry(reads, CHECKPOINT_ATTEMPTS, CHECKPOINT_RETRY_DELAY)
+    def __init__(self, pool: KeyPool, cold: ColdKeys, nodes: Sequence[NodeId], rng: Random) -> None:
+        self._pool = pool
+        self._cold = cold
+        self._nodes = nodes
+        self._rng = rng
+        self._old_key_count = 0  # How many keys were retired at the previous checkpoint.
+
+    def list_reads(self) -> gen.Generator:
+        """Return reads of the keys that the episode updated, and of a sample of older ones.
+
+        An episode most often damages what was written during it. A deleted value tends to return
+        on a single node, so some deleted keys are read through each node first.
+        """
+        pool = self._pool
+        updates = self._cold.take_recent_updates()
+        deleted = [key for key, f in updates.items() if f == "delete"]
+        deleted = deleted[: max(1, DELETED_KEY_READS // len(self._nodes))]
+        recent = dict.fromkeys((*pool.active, *updates, *pool.retired[self._old_key_count :]))
+        older = [key for key in pool.retired[: self._old_key_count] if key not in recent]
+        self._old_key_count = len(pool.retired)
+
+        recent_limit = CHECKPOINT_READS - min(OLD_KEY_READS, len(older) * len(self._nodes))
+        pairs = self._spread(deleted, recent_limit)
+        others = [key for key in recent if key not in deleted]
+        pairs += self._spread(others, recent_limit - len(pairs))
+        pairs += self._spread(older, min(OLD_KEY_READS, CHECKPOINT_READS - len(pairs)))
+        reads = [invoke("read", key=key, node=node) for key, node in pairs]
+        return gen.retry(reads, CHECKPOINT_ATTEMPTS, CHECKPOINT_RETRY_DELAY)
+
+    def _spread(self, keys: Sequence[int], limit: int) -> list[tuple[int, NodeId]]:
+        """Return up to `limit` pairs of a key and a node. Every key gets one before any gets two.
+
+        Any node shows that a write is lost. The final reads then ask the others.
+        """
+        chosen = self._rng.sample(keys, min(len(keys), limit))
+        nodes = self._rng.sample(self._nodes, len(self._nodes))
+        pairs = [
+            (key, nodes[(position + turn) % len(nodes)])
+            for turn in range(len(nodes))
+            for position, key in enumerate(chosen)
+        ]
+        return pairs[:limit]

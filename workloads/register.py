@@ -8,7 +8,6 @@ found is then in `observed`. Any other failure implies nothing about the value.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import count
 from math import isclose
 from random import Random
@@ -28,7 +27,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.interfaces.service_check import ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import ValueSize, Workload, key_node_pairs
-from weaklink.workloads.cold_keys import ColdKeys, list_checkpoint_reads
+from weaklink.workloads.cold_keys import ColdKeys, KeyCheckpoint
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool, KeyPoolOptions
 from weaklink.workloads.level_option import IsolationLevels
 
@@ -412,7 +411,7 @@ def _build_workload(
         generator=ops,
         supports_pinned_clients=True,
         final_generator=read_keys_on_each_node(pool, nodes),
-        checkpoint_reads=partial(list_checkpoint_reads, pool, cold, nodes, rng),
+        checkpoint_reads=KeyCheckpoint(pool, cold, nodes, rng).list_reads,
         checkers={"linearizable": LinearizabilityChecker(model, require_unique_values=True)},
         system_options={"read_mode": options.read_mode} if options.read_mode else {},
         roles=roles,

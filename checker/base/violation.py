@@ -9,8 +9,8 @@ checker/linearizability/prove.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -22,6 +22,7 @@ from weaklink.checker.proof.exhibits import Exhibit
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.proof import Blame, Proof, ProofEdge, ProofVertex, name_operations
 from weaklink.checker.proof.rules import Rule
+from weaklink.checker.proof.symptoms import classify_finding
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history import formatting
@@ -37,6 +38,8 @@ from weaklink.nemesis.recorded.intervals import (
 from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
+
+_ItemT = TypeVar("_ItemT")
 
 
 class Violation(Struct, frozen=True):
@@ -191,12 +194,37 @@ def result_with_counts(
     return result_from_violations(history, [first], data, cause=cause, headline=headline)
 
 
+def put_distinct_first(
+    items: Iterable[_ItemT], get_finding: Callable[[_ItemT], Finding | None]
+) -> list[_ItemT]:
+    """Return the first item of each symptom, then the first of each signature, and then the rest.
+
+    Reports show only the first few, so a repetition must not displace another kind of violation.
+    """
+    ranked: list[tuple[int, _ItemT]] = []
+    symptoms = set()
+    kinds = set()
+    for item in items:
+        finding = get_finding(item)
+        assert finding is not None
+        symptom = classify_finding("", finding)
+        if symptom not in symptoms:
+            ranked.append((0, item))
+        elif finding.kind not in kinds:
+            ranked.append((1, item))
+        else:
+            ranked.append((2, item))
+        symptoms.add(symptom)
+        kinds.add(finding.kind)
+    return [item for _, item in sorted(ranked, key=lambda pair: pair[0])]
+
+
 def result_for_invalid_keys(
     anomalies: Sequence[Anomaly], key_count: int, data: dict[str, Any]
 ) -> CheckResult:
     """Build the check result for a history in which `key_count` keys are invalid.
 
-    `anomalies` explains the first few of those keys. The message describes the first and counts the
+    `anomalies` explains some of those keys. The message describes the first and counts the
     rest. `data` becomes the result's statistics.
     """
     headline = extend_headline(anomalies[0].headline, keys_suffix(anomalies[0].key, key_count))

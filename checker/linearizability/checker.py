@@ -55,8 +55,6 @@ from weaklink.harness.importers.import_assumptions import detect_echoed_incremen
 # Takes the numbers of decided keys and of all keys.
 KeyProgressCallback = Callable[[int, int], None]
 
-MAX_EXPLAINED_KEYS = 5  # Further invalid keys are only counted.
-
 
 class LinearizabilityChecker(StagedChecker):
     """Checks whether a history is linearizable with respect to a model.
@@ -121,9 +119,9 @@ class LinearizabilityChecker(StagedChecker):
             budget: The time and memory limits.
 
         Yields:
-            The verdict, and then the details. An invalid result gets an anomaly for each of the
-                first few invalid keys. If a limit was reached, the result is unknown and reports
-                the progress on each undecided key.
+            The verdict, and then the details. An invalid result gets an anomaly for each kind of
+                violation, and for the first few invalid keys. If a limit was reached, the result is
+                unknown and reports the progress on each undecided key.
         """
         with gc_paused():  # A check allocates many objects, but creates no reference cycles.
             yield from self._check(history, budget)
@@ -346,18 +344,18 @@ def _explain_keys(
     *,
     with_minimal_proof: bool,
 ) -> CheckStages:
-    """Yield a result with the first few keys' proofs, and then add their details.
+    """Yield a result with the proofs of the violations, and then add their details.
 
     Each of `invalid_keys` is a key with its operations and its verdict.
     """
-    from weaklink.checker.linearizability.prove.key_violation import KeyViolation
-    from weaklink.checker.linearizability.prove.provers import ExplainedKey
+    from weaklink.checker.linearizability.prove.survey import ViolationSurvey
 
-    explained = [
-        ExplainedKey(key, KeyViolation(history, model, ops, verdict, budget))
-        for key, ops, verdict in invalid_keys[:MAX_EXPLAINED_KEYS]
-    ]
-    result = result_for_invalid_keys([key.anomaly for key in explained], len(invalid_keys), data)
+    survey = ViolationSurvey(history, model, invalid_keys, budget)
+    result = result_for_invalid_keys(survey.list_anomalies(), len(invalid_keys), data)
+    if result.findings[0].code == FindingCode.LOST_WRITE:  # It has its own count.
+        first = result.anomalies[0]
+        result = replace(result, message=first.message, summary=first.headline)
+    result = replace(result, findings=(*result.findings, *survey.list_consequences()))
     if limit := budget.exceeded_limit():
         omitted = Detail.MINIMIZATION, Detail.PARTIAL_LINEARIZATIONS
         yield replace(result, omitted=omitted, omitted_because=limit)
@@ -366,7 +364,7 @@ def _explain_keys(
     if with_minimal_proof:
         details = (Detail.MINIMIZATION, *details)
     yield replace(result, omitted=details)
-    anomalies = (key.add_details(with_minimal_proof=with_minimal_proof) for key in explained)
+    anomalies = survey.list_detailed_anomalies(with_minimal_proof=with_minimal_proof)
     result = replace(result, anomalies=tuple(anomalies))
     if limit := budget.exceeded_limit():
         result = replace(result, omitted=details, omitted_because=limit)

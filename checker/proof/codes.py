@@ -399,6 +399,15 @@ class FindingCode(BaseFindingCode):
         identifying_fields=("operation", "outcome"),
         meaning="A result conflicts with an operation that completed earlier, as in a stale read.",
     )
+    LOST_WRITE = Rule(
+        "lost-write",
+        meaning=(
+            "A write of a register was acknowledged, but [no node has it any "
+            "more](../verdicts.md#lost-writes). `count` is the number of such writes."
+        ),
+        label="write is gone",
+        statement="An acknowledged write must stay until another update replaces it.",
+    )
     SELF_CONTRADICTION = Rule(
         "self-contradiction",
         identifying_fields=("operation", "outcome"),

@@ -6,7 +6,7 @@ stored in failure signatures, so changing one makes known failures appear as new
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable
 from typing import Any
 
 from msgspec import Struct
@@ -45,6 +45,11 @@ class Finding(Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         return self.message
+
+    @property
+    def kind(self) -> Hashable:
+        """What is equal for two findings exactly if they are the same failure."""
+        return self.code, frozenset(self.identity.items())
 
     def has_name(self, name: str) -> bool:
         """Return whether `name` is this finding's code, or its transaction anomaly or pattern."""

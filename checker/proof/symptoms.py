@@ -15,6 +15,9 @@ from weaklink.checker.proof.codes import FindingCode, find_rule
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.error_codes import ErrorCode
 
+# The detail of a finding that has the code of another violation, from which it may merely follow.
+CAUSE_FIELD = "caused_by"
+
 
 class Promise(StrEnum):
     """What a replicated system owes its users.
@@ -109,6 +112,7 @@ _CODES_BY_SYMPTOM: dict[Symptom, tuple[str, ...]] = {
     ),
     Symptom(Promise.ANSWERS, "forbidden log line"): (FindingCode.FORBIDDEN_LOG_LINE,),
     LOST_WRITES: (
+        FindingCode.LOST_WRITE,
         FindingCode.ELEMENT_LOST,
         FindingCode.ACKNOWLEDGED_WRITE_LOST,
         FindingCode.SESSION_WRITE_SKIPPED,
@@ -186,6 +190,8 @@ def classify_finding(check: str, finding: Finding) -> Symptom:
     >>> classify_finding("invariants", Finding("election-safety", "")).name
     'election safety'
     """
+    if symptom := _SYMPTOM_BY_CODE.get(str(finding.details.get(CAUSE_FIELD))):
+        return symptom
     operation = finding.identity.get("operation") or finding.details.get("operation")
     if finding.code in _ORDER_CODES:
         return _SYMPTOM_BY_OPERATION.get(str(operation), WRONG_ANSWER)

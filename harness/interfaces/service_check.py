@@ -22,6 +22,8 @@ SIMULATED_MAX_DELAY = 600 * SECOND
 # How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
 SERVICE_TIMEOUT = 30 * SECOND
 START_TIMEOUT = 120 * SECOND  # The same for a program that has not served since its restart.
+# A younger write that no node shows may still be on its way to the copies that serve reads.
+MIN_LOSS_AGE = 1 * SECOND
 MIN_FAILURES = 3  # Fewer failures in a row may have nothing to do with each other.
 MAX_BACKLOG = 100  # How many older elements a sequence takes from a queue to reach its own.
 MAX_CHECKED_KEYS = 100

@@ -1,6 +1,6 @@
 """Proves that a key is not linearizable, with a few operations that a reader can check.
 
-Start with provers.py. A violation passes through three types:
+survey.py chooses the keys, and provers.py explains one. A violation passes through three types:
 
 1. A `KeyViolation` has the key's operations and the return at which they became invalid.
 2. An `Explanation` has some of them, with a sentence. The first one is the *claim* (claims.py):

@@ -41,6 +41,7 @@ from weaklink.checker.linearizability.prove.story import is_valid_without
 from weaklink.checker.linearizability.prove.subset.required_responses import describe_hidden_results
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.exhibits import PartialLinearization
+from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.proof import Proof, make_vertices
 from weaklink.nemesis.recorded.intervals import format_fault_context
 from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
@@ -80,6 +81,12 @@ class ExplainedKey:
         self._claim = state_claim(violation)
         self._proof = next(filter(None, (prove(self._claim) for prove in PROVERS)))
         self.anomaly = _build_anomaly(key, self._claim, self._proof)
+
+    @property
+    def finding(self) -> Finding:
+        """The anomaly's finding."""
+        assert self.anomaly.finding is not None
+        return self.anomaly.finding
 
     def add_details(self, *, with_minimal_proof: bool = False) -> Anomaly:
         """Return the anomaly with its partial linearizations, and optionally its minimal subset."""

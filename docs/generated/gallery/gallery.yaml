@@ -14,6 +14,12 @@ families:
           A write finished before the read began, so the write comes first. But the read returned
           the value that this write replaced, so the read comes first too.
         source: {command: run, plan: demo-zookeeper}
+      - kind: lost-write
+        title: Lost write
+        text: >
+          A write was acknowledged, and no client replaced its value. After the system had
+          recovered, the reads through all nodes returned an older value, so no node has it any more.
+        source: {command: check, history: lost-write.jsonl, model: register}
       - kind: lost-update
         title: Lost update
         text: >

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from itertools import product
 from random import Random
 from typing import Any
 
@@ -13,6 +13,7 @@ from tests.support.seeds import Seeds
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.op import Op, ok
+from weaklink.harness.interfaces.workload import Workload
 from weaklink.workloads import REGISTRY
 from weaklink.workloads.cold_keys import CHECKPOINT_READS
 
@@ -47,16 +48,27 @@ def test_cold_keys_show_an_old_delete_that_was_undone(seeds: Seeds) -> None:
         assert (correct.verdict, broken.verdict) == ("valid", "invalid")
 
 
-def test_checkpoint_reads_mostly_new_cold_keys_through_each_node() -> None:
-    workload = build_workload(REGISTRY["register"], nodes=NODES, rng=Random(0), **MIX)
+def run_episode(workload: Workload, op_count: int) -> tuple[set[int], list[Op]]:
+    """Return the keys that some operations updated, and the reads of the following checkpoint."""
     assert workload.checkpoint_reads
-    for _ in range(3):
-        episode = run_generator(gen.clients(gen.limit(500, workload.generator)))
-        updates = Counter(op.key for op in get_invocations(episode) if op.f != "read")
-        reads = get_invocations(run_generator(gen.clients(workload.checkpoint_reads())))
+    episode = run_generator(gen.clients(gen.limit(op_count, workload.generator)))
+    updated = {op.key for op in get_invocations(episode) if op.f != "read"}
+    return updated, get_invocations(run_generator(gen.clients(workload.checkpoint_reads())))
 
-        keys = {read.key for read in reads}
-        assert {read.f for read in reads} == {"read"}
-        assert len({(read.key, read.node) for read in reads}) == len(keys) * len(NODES)
-        assert len(reads) == CHECKPOINT_READS
-        assert sum(1 <= updates[key] <= 2 for key in keys) > len(keys) / 2
+
+def test_checkpoint_reads_each_updated_key_through_each_node() -> None:
+    workload = build_workload(REGISTRY["register"], nodes=NODES, rng=Random(0), **MIX)
+    for _ in range(3):
+        updated, reads = run_episode(workload, 100)
+        assert {(read.key, read.node) for read in reads} >= set(product(updated, NODES))
+
+
+def test_checkpoint_of_nine_nodes_reads_each_updated_key_and_some_older_ones() -> None:
+    nodes = [f"n{number}" for number in range(1, 10)]
+    workload = build_workload(REGISTRY["register"], nodes=nodes, rng=Random(0), **MIX)
+    run_episode(workload, 400)
+    for _ in range(3):
+        updated, reads = run_episode(workload, 400)
+        assert {read.key for read in reads} > updated
+        assert {read.node for read in reads} == set(nodes)
+        assert len({(read.key, read.node) for read in reads}) == len(reads) == CHECKPOINT_READS

@@ -30,6 +30,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import value_key, values_equal
+from weaklink.harness.interfaces.service_check import STAGE_F
 
 REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
 MODEL_NAMES = ("register", "cas-register", "kv", *STRING_MODEL_NAMES)
@@ -235,7 +236,12 @@ def _count_reads_missing_write(explanation: Explanation, write: Operation, old_v
     - At least two reads were called after `write` returned.
     - All those reads returned `old_value`.
     - At least one was served by the node that acknowledged the write.
+
+    This only words the headline for another tool's history. A run has better evidence, which
+    lost_writes.py uses.
     """
+    if explanation.violation.history.observations(STAGE_F):
+        return 0
     reads = [
         op
         for op in explanation.violation.ops
