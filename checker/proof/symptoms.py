@@ -97,7 +97,7 @@ _CODES_BY_SYMPTOM: dict[Symptom, tuple[str, ...]] = {
         FindingCode.BANK_MISSING_BALANCE,
         FindingCode.BANK_UNKNOWN_ACCOUNT,
     ),
-    Symptom(Promise.ANSWERS, "removal undone"): (FindingCode.ELEMENT_RESURRECTED,),
+    Symptom(Promise.WRITES_KEPT, "removal undone"): (FindingCode.ELEMENT_RESURRECTED,),
     Symptom(Promise.ANSWERS, "two holders"): (
         FindingCode.TWO_LOCK_HOLDERS,
         FindingCode.STALE_HOLDER_WRITE,
@@ -192,6 +192,8 @@ def classify_finding(check: str, finding: Finding) -> Symptom:
     """
     if symptom := _SYMPTOM_BY_CODE.get(str(finding.details.get(CAUSE_FIELD))):
         return symptom
+    if check == "fresh-reads":  # It leaves what never appears to `lost-writes`.
+        return STALE_READ
     operation = finding.identity.get("operation") or finding.details.get("operation")
     if finding.code in _ORDER_CODES:
         return _SYMPTOM_BY_OPERATION.get(str(operation), WRONG_ANSWER)

@@ -140,7 +140,9 @@ class BankChecker(IndependentChecker):
         if not errors:
             return KeyResult(data, unknown_reason=None if first else NO_READS)
         data["first-error"] = _serialize_error(errors[0])
-        return KeyResult(data, _explain_first_error(errors, total, calls))
+        by_type = group_by(errors, lambda error: error.type)
+        violations = [_explain_first_error(same, total, calls) for same in by_type.values()]
+        return KeyResult.from_violations(data, violations)
 
 
 def read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]:

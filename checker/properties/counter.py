@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 
-from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
+from weaklink.checker.base.op_queries import group_by, ok_calls, sort_by_completion
 from weaklink.checker.base.violation import Violation, format_process, total_suffix
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.per_key_base import (
@@ -45,7 +45,11 @@ class CounterBoundsChecker(IndependentChecker):
         data = {"reads": [row for _, row in reads], "errors": [row for _, row in errors]}
         if not errors:
             return KeyResult(data, unknown_reason=None if reads else NO_READS)
-        return KeyResult(data, _explain_out_of_bounds(*errors[0], calls, len(errors)))
+        by_direction = group_by(errors, lambda error: _is_too_high(*error[1]))
+        violations = [
+            _explain_out_of_bounds(*same[0], calls, len(same)) for same in by_direction.values()
+        ]
+        return KeyResult.from_violations(data, violations)
 
 
 def list_read_bounds(calls: Sequence[Call]) -> list[tuple[Call, list[int]]]:
@@ -66,6 +70,10 @@ def list_read_bounds(calls: Sequence[Call]) -> list[tuple[Call, list[int]]]:
         highest = inc_invoked(returned) - dec_acked(called)
         rows.append((read, [lowest, parse_amount(read.last_op), highest]))
     return rows
+
+
+def _is_too_high(lowest: int, value: int, highest: int) -> bool:
+    return value > highest
 
 
 def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:

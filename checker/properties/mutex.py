@@ -84,10 +84,13 @@ class MutexChecker(IndependentChecker):
         fenced = [hold.acquire for hold in holds if self._fencing]
         stale = _find_stale_tokens(fenced)
         data = {"acquired": len(holds), "two-holders": len(overlaps), "old-tokens": len(stale)}
+        violations = []
         if overlaps:
-            return KeyResult(data, self._explain_two_holders(*overlaps[0], len(overlaps), calls))
+            violations.append(self._explain_two_holders(*overlaps[0], len(overlaps), calls))
         if stale:
-            return KeyResult(data, _explain_stale_token(*stale[0], len(stale)))
+            violations.append(_explain_stale_token(*stale[0], len(stale)))
+        if violations:
+            return KeyResult.from_violations(data, violations)
         for acquire in fenced:
             if as_int(acquire.result) is None:
                 token = format_value(acquire.result)

@@ -15,6 +15,7 @@ from weaklink.checker.base.violation import (
     Violation,
     extend_headline,
     keys_suffix,
+    put_distinct_first,
     result_from_violations,
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
@@ -46,11 +47,18 @@ class KeyResult(Struct):
         data: Details, in Jepsen's format.
         violation: The first violation, if any.
         unknown_reason: Why the verdict is unknown if there is no violation.
+        other_violations: The first violation of each other kind.
     """
 
     data: dict[str, Any]
     violation: Violation | None = None
     unknown_reason: Finding | None = None
+    other_violations: Sequence[Violation] = ()
+
+    @classmethod
+    def from_violations(cls, data: dict[str, Any], violations: Sequence[Violation]) -> KeyResult:
+        """Create the result for violations of different kinds, of which there is at least one."""
+        return cls(data, violations[0], other_violations=violations[1:])
 
 
 class IndependentChecker:
@@ -124,13 +132,20 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
     key, first = next(iter(violations.items()))
     cause = _prefix_with_key(key, first.full_message)
     headline = extend_headline(first.rule.headline, keys_suffix(key, len(violations)))
-    return result_from_violations(
-        history,
-        list(violations.values())[:MAX_PLOTTED_VIOLATIONS],
-        data,
-        cause=cause,
-        headline=headline,
-    )
+    others = [other for result in key_results.values() for other in result.other_violations]
+    shown = _select_shown(list(violations.values()), others)
+    return result_from_violations(history, shown, data, cause=cause, headline=headline)
+
+
+def _select_shown(firsts: Sequence[Violation], others: Sequence[Violation]) -> list[Violation]:
+    """Return the first violations of the first few keys, and one of each further kind."""
+    shown = list(firsts[:MAX_PLOTTED_VIOLATIONS])
+    kinds = {violation.finding.kind for violation in shown}
+    for violation in (*firsts[MAX_PLOTTED_VIOLATIONS:], *others):
+        if violation.finding.kind not in kinds:
+            kinds.add(violation.finding.kind)
+            shown.append(violation)
+    return put_distinct_first(shown, lambda violation: violation.finding)
 
 
 def _prefix_with_key(key: Any, message: str) -> str:

@@ -22,6 +22,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.proof import ProofEdge
 from weaklink.checker.proof.rules import Rule
+from weaklink.checker.proof.symptoms import CAUSE_FIELD
 from weaklink.checker.properties.per_key_base import (
     IndependentChecker,
     KeyResult,
@@ -102,33 +103,44 @@ class TotalQueueChecker(IndependentChecker):
             name: sort_values(values.elements()) for name, values in kinds.items() if name != "ok"
         }
 
-        for value, dequeue in dequeued:
-            if value not in attempted:
-                message = (
-                    f"{format_process(dequeue)} dequeued {formatting.format_value(value)}, which "
-                    "no client had tried to enqueue"
-                )
-                rule = _unexpected_value_rule("unexpected value", value)
-                note = describe_unexpected_element(dequeue, formatting.format_value(value))
-                return KeyResult(data, Violation(rule, message, dequeue, notes=[note]))
+        violations = []
+        if unexpected := next((pair for pair in dequeued if pair[0] not in attempted), None):
+            violations.append(_explain_unexpected(*unexpected))
         if kinds["duplicated"] and not self._allow_duplicates:
-            return KeyResult(data, _explain_duplicate(kinds["duplicated"], dequeued))
-        if not lost:
-            return KeyResult(data, unknown_reason=None if acked else NO_ENQUEUES)
-        if ambiguity := _find_loss_ambiguity(
-            lost.total(), calls, max(call.end_time for call in acked)
-        ):
-            return KeyResult(data, unknown_reason=ambiguity)
+            violations.append(_explain_duplicate(kinds["duplicated"], dequeued))
+        loss = _check_losses(data, lost, acked, calls)
+        if loss.violation:
+            violations.append(loss.violation)
+        return KeyResult.from_violations(data, violations) if violations else loss
 
-        # Each indeterminate dequeue may have removed one of the missing values.
-        indeterminate = [
-            call for call in calls if call.invoke.f == "dequeue" and call.is_indeterminate
-        ]
-        named = [value_key(call.result) for call in indeterminate if call.result is not None]
-        lost -= Counter(named)
-        if lost.total() <= len(indeterminate) - len(named):
-            return KeyResult(data)
-        return KeyResult(data, _explain_lost_value(lost, acked, calls))
+
+def _explain_unexpected(value: Hashable, dequeue: Call) -> Violation:
+    """Build the violation for a dequeued value that no client has tried to enqueue."""
+    message = (
+        f"{format_process(dequeue)} dequeued {formatting.format_value(value)}, which "
+        "no client had tried to enqueue"
+    )
+    rule = _unexpected_value_rule("unexpected value", value)
+    note = describe_unexpected_element(dequeue, formatting.format_value(value))
+    return Violation(rule, message, dequeue, notes=[note])
+
+
+def _check_losses(
+    data: dict[str, Any], lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]
+) -> KeyResult:
+    """Decide whether the values that were acknowledged, but never dequeued, are certainly lost."""
+    if not lost:
+        return KeyResult(data, unknown_reason=None if acked else NO_ENQUEUES)
+    if ambiguity := _find_loss_ambiguity(lost.total(), calls, max(call.end_time for call in acked)):
+        return KeyResult(data, unknown_reason=ambiguity)
+
+    # Each indeterminate dequeue may have removed one of the missing values.
+    indeterminate = [call for call in calls if call.invoke.f == "dequeue" and call.is_indeterminate]
+    named = [value_key(call.result) for call in indeterminate if call.result is not None]
+    lost = lost - Counter(named)
+    if lost.total() <= len(indeterminate) - len(named):
+        return KeyResult(data)
+    return KeyResult(data, _explain_lost_value(lost, acked, calls))
 
 
 def _dequeued_values(calls: Sequence[Call]) -> list[DequeuedValue]:
@@ -336,8 +348,11 @@ class QueueChecker(TotalQueueChecker):
         if earlier:
             violation = replace(violation, remedy=_DUPLICATES_REMEDY)
         elif violation.related and all(call.is_failed for call in enqueues):
-            violation = replace(violation, remedy=_REJECTED_REMEDY)
-        return KeyResult(result.data, violation)
+            fields = {CAUSE_FIELD: FindingCode.FAILED_WRITE_VISIBLE.value}
+            violation = replace(violation, remedy=_REJECTED_REMEDY, fields=fields)
+        inherited = filter(None, (result.violation, *result.other_violations))
+        others = [other for other in inherited if other.rule.code != violation.rule.code]
+        return KeyResult.from_violations(result.data, [violation, *others])
 
 
 def _keep_first_deliveries(deliveries: Sequence[DequeuedValue]) -> list[DequeuedValue]:

@@ -25,6 +25,7 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.symptoms import CAUSE_FIELD
 from weaklink.checker.run.convergence import LAG_REMEDY
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -199,6 +200,7 @@ class LostWritesChecker:
         if resurrected:
             violations.append(_explain_resurrected(resurrected, removed_count))
             causes.append(f"{violations[-1].rule.headline}: {_format_elements(resurrected)}")
+        violations = violations[:1]  # One lost part of a log can cause all of these.
         if unexpected:
             violations.append(_explain_unexpected(unexpected))
             causes.append(violations[-1].message)
@@ -217,7 +219,6 @@ class LostWritesChecker:
         if behind:
             message = f"{', '.join(sorted(behind))} had not caught up at the end"
             unknown_reason = FindingCode.REPLICA_BEHIND.finding(message, nodes=sorted(behind))
-        violations = violations[:1] if lost or missing else violations
         violations = [allowance.explain_violation(violation) for violation in violations]
         result = result_from_violations(
             history, violations, data, unknown_reason, cause="; ".join(causes)
@@ -484,7 +485,8 @@ def _explain_unexpected(elements: Sequence[_AnomalousElement]) -> Violation:
     if failed:
         message += f"; the add of {value} was reported as failed"
     note = describe_unexpected_element(read, value, failed)
-    return Violation(rule, message, read, failed, notes=[note])
+    fields = {CAUSE_FIELD: FindingCode.FAILED_WRITE_VISIBLE.value} if failed else {}
+    return Violation(rule, message, read, failed, notes=[note], fields=fields)
 
 
 def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:

@@ -100,8 +100,12 @@ class ViolationSurvey:
 
         They keep the signatures under which such a run is known, or which its plan expects.
         """
-        findings = (key.finding for key in self._explained if _follows_from_loss(key))
-        return list({finding.kind: finding for finding in findings}.values())
+        drawn_kinds = {key.finding.kind for key in self._list_drawn_keys()}
+        findings: dict[Hashable, Finding] = {}
+        for key in self._explained:
+            if key.finding.kind not in drawn_kinds:
+                findings.setdefault(key.finding.kind, key.finding)
+        return list(findings.values())
 
     def _list_drawn_keys(self) -> list[ExplainedKey]:
         return [key for key in self._explained if not _follows_from_loss(key)]
