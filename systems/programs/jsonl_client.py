@@ -26,7 +26,11 @@ from weaklink.harness.clients.request_rendering import (
     op_placeholders,
 )
 from weaklink.harness.clients.requests import CommandArgv
-from weaklink.harness.drivers.live.processes.child_env import start_command, wrap_with_packages
+from weaklink.harness.drivers.live.processes.child_env import (
+    StartedCommand,
+    start_command,
+    wrap_with_packages,
+)
 from weaklink.harness.history.op import Op, ok
 from weaklink.harness.interfaces.external_system import ExternalClient
 from weaklink.harness.interfaces.node_address import NodeAddress
@@ -169,7 +173,7 @@ class JsonlProcessClient:
 class _ClientProcess:
     """A process, and the pipe to its standard input."""
 
-    def __init__(self, process: asyncio.subprocess.Process, stdin: asyncio.WriteTransport) -> None:
+    def __init__(self, process: StartedCommand, stdin: asyncio.WriteTransport) -> None:
         self._process = process
         self._stdin = stdin
 

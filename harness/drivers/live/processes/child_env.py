@@ -12,8 +12,7 @@ import os
 import site
 import threading
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext, suppress
-from functools import partial
+from contextlib import nullcontext
 from typing import Any
 
 from weaklink.harness.drivers.live.platforms.capability_probe import (
@@ -21,9 +20,12 @@ from weaklink.harness.drivers.live.platforms.capability_probe import (
     search_path,
 )
 from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE, open_mark
+from weaklink.harness.drivers.live.processes.spawned_command import SpawnedCommand, spawn_command
 
 INHERITED_VARIABLES = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
 FIXED_VARIABLES = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
+
+StartedCommand = asyncio.subprocess.Process | SpawnedCommand
 
 
 class _CurrentRun(threading.local):
@@ -86,7 +88,7 @@ def wrap_with_packages(packages: Sequence[str], command: Sequence[str]) -> list[
 
 async def start_command(
     command: Sequence[str], variables: Mapping[str, str] | None = None, **options: Any
-) -> asyncio.subprocess.Process:
+) -> StartedCommand:
     """Start a command on the controller's machine, with the run's restricted environment.
 
     The command runs in a new session and inherits the run's unique marker, so that any process that
@@ -95,7 +97,7 @@ async def start_command(
     Args:
         command: The program and its arguments.
         variables: The variables that the plan sets.
-        options: Passed to `asyncio.create_subprocess_exec`.
+        options: As in `asyncio.create_subprocess_exec`. Only a simulation can write to `stdin`.
 
     Raises:
         OSError: If the command cannot be started.
@@ -106,24 +108,10 @@ async def start_command(
         if MARK_VARIABLE in environment
         else nullcontext(()) as mark_fds
     ):
-        if not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
-            options["preexec_fn"] = partial(_inherit_only, mark_fds)
-        return await asyncio.create_subprocess_exec(
-            *command, env=environment, pass_fds=mark_fds, start_new_session=True, **options
-        )
-
-
-def _inherit_only(descriptors: Sequence[int]) -> None:
-    """Mark all file descriptors as close-on-exec, except stdio and `descriptors`.
-
-    This replaces Popen's `close_fds`, which uvloop lacks. Without it, a command's background
-    process holds copies of the output pipe even if its output is redirected, and the command never
-    seems to end.
-    """
-    for descriptor in map(int, os.listdir("/dev/fd")):
-        if descriptor > 2 and descriptor not in descriptors:
-            with suppress(OSError):  # The descriptor that listed the directory is closed.
-                os.set_inheritable(descriptor, False)
+        options |= {"env": environment, "pass_fds": mark_fds, "start_new_session": True}
+        if isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):  # As in a simulation.
+            return await asyncio.create_subprocess_exec(*command, **options)
+        return await spawn_command(command, **options)
 
 
 def private_home_variables(directory: str) -> dict[str, str]:
