@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.drivers.live.disks import seccomp
+from weaklink.harness.drivers.live.disks import seccomp, seccomp_filter
 
 # Timestamps are coarse, so a file that changed this recently can change again with the same ones.
 RECENT_CHANGE = 3 * SECOND
@@ -105,15 +105,15 @@ def run_traced(
         list is None if this machine cannot trace, or if a lookup could not be recorded.
     """
     syscalls = _SYSCALLS_BY_MACHINE.get(platform.machine())
-    if syscalls is None or seccomp.unavailable_reason():
+    if syscalls is None or seccomp_filter.unavailable_reason():
         return subprocess.run(command, **options), None
     numbers = *syscalls.path, *syscalls.directory_and_path, syscalls.execve, syscalls.getdents
-    program = seccomp.notify_on(numbers)
+    program = seccomp_filter.notify_on(numbers)
     tracer_socket, child_socket = socket.socketpair()
 
     def install_filter() -> None:
         with suppress(OSError):  # Another filter already has a listener.
-            notify_fd = seccomp.install_filter(program)
+            notify_fd = seccomp_filter.install_filter(program)
             socket.send_fds(child_socket, [b"."], [notify_fd])
             os.close(notify_fd)  # Otherwise a traced call would block forever if the tracer failed.
 

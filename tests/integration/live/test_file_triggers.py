@@ -22,7 +22,13 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.build import build
-from weaklink.harness.drivers.live.disks import file_calls, fuse, seccomp
+from weaklink.harness.drivers.live.disks import (
+    file_calls,
+    fuse,
+    seccomp,
+    seccomp_filter,
+    tracker_names,
+)
 from weaklink.harness.drivers.live.nodes import file_watcher
 from weaklink.harness.history.history import History
 from weaklink.harness.results.file_events import FILE_EVENTS_FILE, FileEvent
@@ -31,7 +37,7 @@ from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.intervals import NemesisEvent, nemesis_events
 
-UNAVAILABLE = seccomp.explain_unholdable()
+UNAVAILABLE = seccomp_filter.explain_unholdable()
 pytestmark = pytest.mark.skipif(bool(UNAVAILABLE), reason=UNAVAILABLE)
 
 STORE_SOURCE = """
@@ -257,7 +263,7 @@ def test_run_records_each_kind_of_operation(tmp_path):
 
 
 def test_host_that_cannot_hold_rejects_triggers_and_omits_the_record(tmp_path, monkeypatch):
-    monkeypatch.setattr(seccomp, "explain_unholdable", lambda: "no seccomp")
+    monkeypatch.setattr(seccomp_filter, "explain_unholdable", lambda: "no seccomp")
     with pytest.raises(InfrastructureError, match="`syncs a`: no seccomp"):
         StoreRun(tmp_path, once("kill", syncs="a"))
     StoreRun(tmp_path, time_limit="100ms", record_file_events=True)
@@ -274,7 +280,7 @@ def test_calls_without_effect_are_ignored_and_a_lost_controller_blocks_nothing(t
         process = subprocess.Popen(
             seccomp.ensure_tracker(str(tmp_path), ["sh", "-c", script]),
             cwd=tmp_path / "data",
-            env={**os.environ, file_calls.CHANNEL_VARIABLE: str(tracker.fileno())},
+            env={**os.environ, tracker_names.CHANNEL_VARIABLE: str(tracker.fileno())},
             pass_fds=[tracker.fileno()],
         )
         while (message := marshal.loads(controller.recv(4096)))[0] == file_calls.READ_PATH:

@@ -16,7 +16,7 @@ from weaklink.apps.simulation import initial_data, path_tracing
 from weaklink.apps.simulation.native_server import SERVER_SHIM
 from weaklink.apps.simulation.path_tracing import PathState
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.drivers.live.disks import seccomp
+from weaklink.harness.drivers.live.disks import seccomp_filter
 from weaklink.harness.drivers.live.native.native_build import ensure_built
 
 pytestmark = pytest.mark.needs("simulated C code and databases")
@@ -204,7 +204,7 @@ def test_nothing_is_cached_if_the_inputs_cannot_be_traced(
     def fail(*_: object, **__: object) -> None:
         raise OSError("not permitted")
 
-    for owner, name in ((path_tracing._PathTracer, "_record"), (seccomp, "install_filter")):
+    for owner, name in ((path_tracing._PathTracer, "_record"), (seccomp_filter, "install_filter")):
         monkeypatch.setattr(owner, name, fail)
         assert initializer.run("echo ok") == "ok"
         assert not any(initializer.cache_dir.iterdir())

@@ -1,6 +1,6 @@
 """The disks of live nodes, and the faults that can be injected into them.
 
 A program's syncs, renames, creations and deletions reach a tracker process through seccomp
-(`tracker_main`). If one triggers a fault, the controller's `FileWatcher` stops the calling process
+(`tracker`). If one triggers a fault, the controller's `FileWatcher` stops the calling process
 there, until the fault is in place or needs a running node. Logs and writes are polled.
 """

@@ -22,10 +22,9 @@ from collections import Counter
 from contextlib import suppress
 from typing import Any
 
-from weaklink.harness.drivers.live.disks import seccomp
+from weaklink.harness.drivers.live.disks import seccomp, seccomp_filter
 from weaklink.nemesis.runtime.file_operations import CREATES, DELETES, RENAMES, SYNCS, FileOperation
 
-CHANNEL_VARIABLE = "WEAKLINK_FILE_CHANNEL"  # The descriptor of the tracker's end.
 RECORD = "record"
 MATCH = "match"
 READ_PATH = "read path"
@@ -76,8 +75,8 @@ class FileCallReporter:
         self._channel = channel
         self._triggers, self._is_recording = marshal.loads(channel.recv(MAX_MESSAGE_BYTES))
         channel.settimeout(ANSWER_TIMEOUT_S)
-        self._path_calls = PATH_CALLS[seccomp.MACHINE]
-        self._sync_calls = seccomp.SYSCALLS_BY_ARCH[seccomp.MACHINE][2]
+        self._path_calls = PATH_CALLS[seccomp_filter.MACHINE]
+        self._sync_calls = seccomp_filter.SYSCALLS_BY_ARCH[seccomp_filter.MACHINE][2]
         self._request_number = 0
         self._repeating_threads: set[int] = set()
         self._second = 0

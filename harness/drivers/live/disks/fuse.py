@@ -24,7 +24,7 @@ from typing import Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.file_names import DATA_DIR, DISK_DIRECTORIES, SYNCED_DIR, WORK_DIR
-from weaklink.harness.drivers.live.disks import seccomp
+from weaklink.harness.drivers.live.disks import seccomp, seccomp_filter, tracker_names
 from weaklink.harness.drivers.live.disks.directory_log import undo_unsynced_changes
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss, restore_directory
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
@@ -75,9 +75,9 @@ def make_node_prefix(node_dir: str) -> list[str]:
     Linux does not pass these calls to FUSE. Without seccomp, the result is empty, and they do
     nothing.
     """
-    if seccomp.explain_unholdable():
+    if seccomp_filter.explain_unholdable():
         return []
-    return [*seccomp.make_tracker_command(node_dir), seccomp.FORWARD_SYNCS]
+    return [*seccomp.make_tracker_command(node_dir), tracker_names.FORWARD_SYNCS]
 
 
 @slow_call

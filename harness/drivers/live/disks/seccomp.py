@@ -4,29 +4,36 @@ The kernel notifies a tracker process of each sync, and the tracker copies the s
 needs no root, FUSE or compiler. However, it cannot slow down or fill a disk, and it is slow for
 large files.
 
-The tracker's process is in tracker_main.py. The node's directory contains `data`, and `synced` with
+The tracker's process is in tracker.py. The node's directory contains `data`, and `synced` with
 a snapshot of each file at its last sync, named by inode number. Directory operations are
 durable immediately: the tracker sees a call before it runs, and cannot log what it then does.
 
 If it is unclear what a call syncs, everything counts as synced, so that a gap in this model cannot
-cause a false positive. All functions run on the node's host. Each start of a node loads this
-module, so the functions that the tracker does not call have their own imports.
+cause a false positive. All functions run on the node's host. A node waits while its tracker
+loads this module, so the functions that the tracker does not call have their own imports.
 """
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import struct
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from fcntl import ioctl
 from pathlib import Path
 from typing import NamedTuple
 
+from weaklink.harness.drivers.live.disks.seccomp_filter import (
+    MACHINE,
+    SYSCALLS_BY_ARCH,
+    get_flags_index,
+    list_file_system_syncs,
+    unavailable_reason,
+)
 from weaklink.harness.drivers.live.disks.sparse_files import copy_contents, copy_file
+from weaklink.harness.drivers.live.disks.tracker_names import KEEP_SYNCED, REPORT_ONLY
 from weaklink.harness.drivers.live.platforms.slow_calls import slow_call
 from weaklink.harness.drivers.live.processes import libc
 
@@ -37,43 +44,10 @@ TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # Removed after the run.
 SYNC_REQUEST_FILE = "request"  # In SYNCED_DIR. The tracker syncs all files, and then deletes it.
 WRITE_THROUGH_SUFFIX = ".through"  # Marks the inode of a file that was opened with O_DSYNC.
 
-# The modes of the tracker.
-KEEP_SYNCED = "keep-synced"
-FORWARD_SYNCS = "forward-syncs"  # Pass `sync` and `syncfs` to the FUSE backend.
-REPORT_ONLY = "report-only"
-
-MACHINE = os.uname().machine
-# For each architecture:
-# - its AUDIT_ARCH value;
-# - the number of the seccomp system call;
-# - the calls that sync one file (fsync, fdatasync);
-# - the calls that may sync several (msync, sync, syncfs);
-# - openat and open;
-# - io_uring_setup and openat2. They could bypass the tracker, so they fail with ENOSYS, and
-#   programs fall back as they do on older kernels.
-SYSCALLS_BY_ARCH = {
-    "x86_64": (0xC000003E, 317, (74, 75), (26, 162, 306), (257, 2), (425, 437)),
-    "aarch64": (0xC00000B7, 277, (82, 83), (227, 81, 267), (56,), (425, 437)),
-}
-SECCOMP_RET_ALLOW = 0x7FFF0000
-SECCOMP_RET_USER_NOTIF = 0x7FC00000
-SECCOMP_RET_ENOSYS = 0x00050000 | errno.ENOSYS
-# Classic BPF opcodes.
-BPF_LOAD = 0x20
-BPF_JEQ = 0x15
-BPF_JSET = 0x45
-BPF_RET = 0x06
-PR_SET_NO_NEW_PRIVS = 38
-PR_SET_PTRACER = 0x59616D61
-# With WAIT_KILLABLE_RECV, only a fatal signal interrupts a call that the tracker has received.
-FLAG_NEW_LISTENER = 1 << 3
-FLAG_WAIT_KILLABLE_RECV = 1 << 5
 NOTIF_RECV = 0xC0502100
 NOTIF_SEND = 0xC0182101
 NOTIF_ADDFD = 0x40182103
 AT_FDCWD = 0xFFFFFF9C  # -100 as an unsigned 32-bit integer.
-
-BpfInstruction = tuple[int, int, int, int]  # Opcode, jump if true, jump if false, operand.
 
 
 class InterceptedCall(NamedTuple):
@@ -88,11 +62,7 @@ class InterceptedCall(NamedTuple):
         """Return the flags of an `open` or `openat` call, or None for other calls."""
         if self.number not in SYSCALLS_BY_ARCH[MACHINE][4]:
             return None
-        return self.args[_get_flags_index(self.number)]
-
-
-def _get_flags_index(syscall: int) -> int:
-    return 1 if syscall == 2 else 2  # `open` (number 2) has no directory argument.
+        return self.args[get_flags_index(self.number)]
 
 
 def receive_call(notify_fd: int) -> InterceptedCall:
@@ -118,32 +88,6 @@ def read_path(tid: int, address: int) -> str:
     """Read a path from the memory of a thread, or raise OSError."""
     with open(f"/proc/{tid}/mem", "rb", buffering=0) as memory:
         return os.fsdecode(os.pread(memory.fileno(), 4096, address).partition(b"\0")[0])
-
-
-def unavailable_reason() -> str:
-    """Return why seccomp cannot intercept syncs on this machine, or "" if it can."""
-    if sys.platform != "linux" or MACHINE not in SYSCALLS_BY_ARCH:
-        return f"seccomp is not supported on {os.uname().sysname}, {MACHINE}"
-    try:
-        _call_seccomp(2, 0, ctypes.byref(ctypes.c_uint32(SECCOMP_RET_USER_NOTIF)))
-    except OSError as error:
-        return f"seccomp: {error.strerror}"
-    return ""
-
-
-def explain_unholdable() -> str:
-    """Return why nodes cannot be held at their file operations here, or "" if they can."""
-    from concurrent.futures import ThreadPoolExecutor
-
-    if reason := unavailable_reason():
-        return reason
-    flags = FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV
-    try:
-        with ThreadPoolExecutor(1) as thread:  # The filter ends with its thread.
-            os.close(thread.submit(_load_filter, [], flags).result())
-    except OSError as error:
-        return f"it requires Linux 5.19, and no other seccomp listener ({error.strerror})"
-    return ""
 
 
 def prepare_disk(node_dir: str) -> list[str]:
@@ -178,7 +122,7 @@ def make_tracker_command(node_dir: str) -> tuple[str, ...]:
     path = make_import_variables()["PYTHONPATH"].split(os.pathsep)
     module = f"{__package__}.tracker_main"
     script = f"import sys; sys.path[:] = {path}; from {module} import main; main(*sys.argv[1:])"
-    return (sys.executable, "-I", "-c", script, node_dir)
+    return (sys.executable, "-I", "-S", "-c", script, node_dir)
 
 
 def sync_fuse_mount(mount_point: Path, *, is_by_node: bool) -> None:
@@ -203,12 +147,6 @@ def forward_sync(node_dir: Path, notify_fd: int, call: InterceptedCall) -> None:
             fail_call(notify_fd, call.id, error.errno or errno.EIO)
             return
     continue_call(notify_fd, call.id)
-
-
-def list_file_system_syncs() -> Sequence[int]:
-    """Return the numbers of the system calls `sync` and `syncfs`."""
-    _, *numbers = SYSCALLS_BY_ARCH[MACHINE][3]
-    return numbers
 
 
 def request_sync(node_dir: str) -> None:
@@ -372,64 +310,3 @@ class SyncTracker:
         """
         if self._fd_by_inode.setdefault(os.fstat(fd).st_ino, fd) != fd:
             os.close(fd)
-
-
-def _call_seccomp(*args: object) -> int:
-    return libc.call_libc("syscall", SYSCALLS_BY_ARCH[MACHINE][1], *args)
-
-
-def notify_on(syscalls: Iterable[int]) -> list[BpfInstruction]:
-    """Return the start of a filter that reports these system calls, for `install_filter`."""
-    program = [
-        (BPF_LOAD, 0, 0, 4),
-        (BPF_JEQ, 1, 0, SYSCALLS_BY_ARCH[MACHINE][0]),
-        (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
-        (BPF_LOAD, 0, 0, 0),
-    ]
-    for syscall in syscalls:
-        program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF)]
-    return program
-
-
-def reject_calls(syscalls: Iterable[int]) -> list[BpfInstruction]:
-    """Return the part of a filter that fails these system calls with ENOSYS."""
-    program = []
-    for syscall in syscalls:
-        program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_ENOSYS)]
-    return program
-
-
-def notify_on_opens(flags: int) -> list[BpfInstruction]:
-    """Return the part of a filter that reports the opening of a file with any of these flags."""
-    program = []
-    for syscall in SYSCALLS_BY_ARCH[MACHINE][4]:
-        flags_offset = 16 + 8 * _get_flags_index(syscall)  # The 8-byte arguments start at 16.
-        program += [
-            (BPF_JEQ, 0, 4, syscall),
-            (BPF_LOAD, 0, 0, flags_offset),
-            (BPF_JSET, 0, 1, flags),
-            (BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF),
-            (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
-        ]
-    return program
-
-
-def install_filter(program: list[BpfInstruction]) -> int:
-    """Install a seccomp filter, which survives exec, and return its notification fd.
-
-    System calls that reach the end of `program` are allowed.
-    """
-    libc.LIBC.prctl(PR_SET_PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # The tracker reads paths.
-    try:
-        return _load_filter(program, FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV)
-    except OSError:  # Linux before 5.19.
-        return _load_filter(program, FLAG_NEW_LISTENER)
-
-
-def _load_filter(program: list[BpfInstruction], flags: int) -> int:
-    program = [*program, (BPF_RET, 0, 0, SECCOMP_RET_ALLOW)]
-    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in program)
-    buffer = ctypes.create_string_buffer(code)
-    sock_fprog = struct.pack("@HP", len(program), ctypes.addressof(buffer))
-    libc.LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    return _call_seccomp(1, flags, sock_fprog)

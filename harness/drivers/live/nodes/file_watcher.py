@@ -1,6 +1,6 @@
 """Hold programs at the file operations that trigger faults, and record those operations.
 
-A node's tracker (disks/tracker_main.py) keeps a thread in a matching system call while the
+A node's tracker (disks/tracker.py) keeps a thread in a matching system call while the
 generator hears of it. If no fault starts, the call continues. Otherwise the thread gets SIGSTOP,
 which stops its process before the thread executes another instruction:
 
@@ -31,7 +31,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.disks import file_calls, seccomp
+from weaklink.harness.drivers.live.disks import file_calls, seccomp, seccomp_filter, tracker_names
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms.host import HostGroup, ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.processes import libc, process_tree
@@ -121,7 +121,7 @@ class FileWatcher:
         if not (self._is_recording or self._triggers.has_verb(*HOLDING_VERBS)):
             return
         if hosts.kind in ("local", "namespaces"):
-            reason = seccomp.explain_unholdable()
+            reason = seccomp_filter.explain_unholdable()
         else:
             reason = f"the nodes are not ordinary processes of this machine (hosts: {hosts.kind})"
         if not reason:
@@ -231,7 +231,7 @@ class FileWatcher:
             yield replace(
                 spec,
                 argv=seccomp.ensure_tracker(member.directory, spec.argv),
-                environment={**spec.environment, file_calls.CHANNEL_VARIABLE: str(fd)},
+                environment={**spec.environment, tracker_names.CHANNEL_VARIABLE: str(fd)},
                 inherited_fds=(fd,),
             )
 

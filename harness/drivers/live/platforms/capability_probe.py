@@ -23,7 +23,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NEEDS_LINUX, NON_ROOT_HINT
 from weaklink.harness.base.log import log_command
 from weaklink.harness.base.project_imports import make_import_variables
-from weaklink.harness.drivers.live.disks import seccomp
+from weaklink.harness.drivers.live.disks import seccomp_filter
 from weaklink.harness.drivers.live.native import c_sources
 
 PROBE_TIMEOUT_S = 10.0
@@ -358,7 +358,7 @@ def _probe_fuse() -> ProbeResult:
 
 def _probe_seccomp() -> ProbeResult:
     """Return whether seccomp can intercept sync calls on this host, with an explanation."""
-    reason = seccomp.unavailable_reason()
+    reason = seccomp_filter.unavailable_reason()
     return not reason, reason or "sync calls can be intercepted"
 
 

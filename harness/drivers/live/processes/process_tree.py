@@ -10,6 +10,8 @@ variable and as the name of an open memfd. Both are needed, because a daemon lea
 session, and some (Redis) overwrite their environment. Only a daemon that also closes all its files
 is missed. Without /proc, as on macOS, only the variable is visible.
 
+A node's tracker is never stopped, because a thread that waits for its answer could not stop.
+
 The reaper imports this module, so it uses only a few standard library modules.
 """
 
@@ -21,14 +23,13 @@ import signal
 import time
 from collections.abc import Collection, Container, Iterable, Iterator
 
+from weaklink.harness.drivers.live.disks.tracker_names import TRACKER_NAME
 from weaklink.harness.drivers.live.processes.shared_memory import mapped_segments
 
 MARK_VARIABLE = "WEAKLINK_NODE"  # The environment variable that holds the mark.
 STOP_TIMEOUT_S = 5.0  # Also applies to resuming.
 # Generous, because a process that is blocked on a slow disk cannot exit until its I/O completes.
 KILL_TIMEOUT_S = 60.0
-# A node's tracker is never stopped, because a thread that waits for its answer could not stop.
-TRACKER_NAME = b"weaklink-files"
 POLL_INTERVAL_S = 0.001
 
 TreeRoot = tuple[int, str]  # (pid, mark) of the process that was started

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.base.crash_log_parser import DUMP_BEGINS, DUMP_ENDS, DUMP_PROCESS
+from weaklink.harness.drivers.live.disks import tracker_names
 from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.drivers.live.platforms.slow_calls import slow_call
 from weaklink.harness.drivers.live.processes import process_tree
@@ -76,7 +77,7 @@ def read_core_stack(pid: int, directories: list[str]) -> str:
 def _dump_process(pid: int, log_path: str) -> None:
     name = Path(f"/proc/{pid}/comm").read_bytes().strip()
     program = Path(f"/proc/{pid}/exe").readlink().name
-    if name == process_tree.TRACKER_NAME or program in _SHELLS:
+    if name == tracker_names.TRACKER_NAME or program in _SHELLS:
         return
     _append(log_path, f"\n{DUMP_PROCESS}{pid} ({os.fsdecode(name)})\n")
     is_java = b"/libjvm.so" in Path(f"/proc/{pid}/maps").read_bytes()

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from weaklink.harness.drivers.live.processes.process_tree import TRACKER_NAME
+from weaklink.harness.drivers.live.disks.tracker_names import TRACKER_NAME
 from weaklink.harness.drivers.vm.protocol import GUEST_RUN_DIRECTORY
 from weaklink.harness.drivers.vm.session.messages import StoppedNode
 
