@@ -15,6 +15,7 @@ from weaklink.harness.base.errors import truncate_middle
 
 BASE64_SUFFIX = ":base64"
 _JMESPATH_SYNTAX = re.compile(r"""[][(){}|*?"'`&!<>=,]|^@($|\.)""")
+_decode_json = json.JSONDecoder(parse_constant=str).decode
 
 
 class PathNotFoundError(LookupError):
@@ -50,7 +51,7 @@ def parse_body(text: str, content_type: str = "") -> tuple[Any, bool]:
     text = text.removeprefix("\ufeff").strip()
     if "json" in content_type.lower() or text.startswith(("{", "[", '"')):
         try:
-            return json.loads(text, parse_constant=str), False
+            return _decode_json(text), False
         except (ValueError, RecursionError):
             pass
     return text or None, True

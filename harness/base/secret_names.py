@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 # These count even inside a longer word, as in PGPASSWORD.
 SECRET_STEMS = (
@@ -19,6 +20,7 @@ _AT_END = re.compile(
 _ANYWHERE = re.compile(rf"(?i){SECRET_STEMS}|(?:{_WORDS}|(?<![a-z])key)(?![a-z])")
 
 
+@lru_cache(1024)  # Every header and member of every HTTP message is tested.
 def is_secret_field(name: str) -> bool:
     """Return whether the name of a field, header or cookie ends like that of a credential.
 

@@ -8,9 +8,9 @@ which would block all clients for up to 70 ms.
 from __future__ import annotations
 
 import asyncio
-import functools
 import ssl
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import Any, Self
 from urllib.parse import urlsplit
 
@@ -18,6 +18,13 @@ import h11
 import httpx
 
 from weaklink.harness.base.tls_contexts import get_client_context
+from weaklink.harness.clients.http_messages import (
+    Origin,
+    ResponseParser,
+    build_request,
+    encode_request,
+    parse_whole_response,
+)
 from weaklink.harness.clients.keepalive import connect_with_keepalive
 from weaklink.harness.clients.request_rendering import render_text
 from weaklink.harness.interfaces.node_address import NodeAddress
@@ -46,12 +53,9 @@ class NodeHttpConnection:
     def __init__(
         self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
-        self._base_url = node.http_url
+        self._origin = _make_origin(node.http_url, node.advertised_address, headers)
         self._timeout_s = timeout_s
-        self._scheme = urlsplit(self._base_url).scheme
-        self._advertised_address = node.advertised_address
-        self._headers = httpx.Headers(DEFAULT_HEADERS)
-        self._headers.update({name: render_text(text, {}) for name, text in headers.items()})
+        self._scheme = urlsplit(node.http_url).scheme
         self._idle_streams: dict[tuple[str, int], _HttpStream] = {}  # by host and port
 
     async def __aenter__(self) -> Self:
@@ -81,12 +85,7 @@ class NodeHttpConnection:
         self, method: str, url: str, headers: Mapping[str, str] = {}, **body: Any
     ) -> httpx.Request:
         """Return a request for `send`. The arguments are those of `request`."""
-        url_on_node = _resolve_url(self._base_url, url)
-        request = httpx.Request(method, url_on_node, headers=self._headers, **body)
-        if self._advertised_address and url_on_node.port and "host" not in self._headers:
-            request.headers["Host"] = f"{self._advertised_address}:{url_on_node.port}"
-        request.headers.update(headers)
-        return request
+        return build_request(self._origin, method, url, tuple(headers.items()), **body)
 
     async def send(self, request: httpx.Request) -> httpx.Response:
         """Send a request on an idle or new TCP connection. Raise httpx errors on failure."""
@@ -100,8 +99,9 @@ class NodeHttpConnection:
             stream.close()
             stream = _HttpStream()
 
+        time_limit = nullcontext() if self._timeout_s is None else asyncio.timeout(self._timeout_s)
         try:
-            async with asyncio.timeout(self._timeout_s):
+            async with time_limit:
                 await stream.open(request, *endpoint)
                 return await stream.send_request(request)
         except TimeoutError as error:
@@ -140,16 +140,20 @@ async def verify_certificate(node: NodeAddress, path: str) -> None:
     writer.close()
 
 
-@functools.lru_cache(1024)
-def _resolve_url(base: str, path: str) -> httpx.URL:
-    return httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
+def _make_origin(base_url: str, advertised_address: str, templates: Mapping[str, str]) -> Origin:
+    """Return what the requests to a node share. `templates` replace or extend DEFAULT_HEADERS."""
+    replaced = {name.lower() for name in templates}
+    headers = [pair for pair in DEFAULT_HEADERS.items() if pair[0].lower() not in replaced]
+    headers += [(name, render_text(text, {})) for name, text in templates.items()]
+    return Origin(base_url, advertised_address, tuple(headers))
 
 
 class _HttpStream:
     """One TCP connection, which carries one request at a time."""
 
     def __init__(self) -> None:
-        self._protocol = h11.Connection(h11.CLIENT)
+        self._is_idle = True
+        self._excess = b""  # What has arrived after the last response.
         self._reader: asyncio.StreamReader | None = None
         self._writer: asyncio.StreamWriter | None = None
 
@@ -161,7 +165,7 @@ class _HttpStream:
     @property
     def is_reusable(self) -> bool:
         """Whether the connection can carry another request."""
-        return self._protocol.our_state is h11.IDLE and not self.is_closed
+        return self._is_idle and not self.is_closed
 
     @property
     def is_closed(self) -> bool:
@@ -187,38 +191,20 @@ class _HttpStream:
             h11.RemoteProtocolError: If the response is malformed.
         """
         assert self._reader is not None and self._writer is not None
-        protocol = self._protocol
-        body = await request.aread()
-        head = h11.Request(
-            method=request.method, target=request.url.raw_path, headers=request.headers.raw
-        )
-        chunks = [protocol.send(head)]
-        if body:
-            chunks.append(protocol.send(h11.Data(data=body)))
-        chunks.append(protocol.send(h11.EndOfMessage()))
-        self._writer.write(b"".join(filter(None, chunks)))
+        encoded = encode_request(request)
+        self._is_idle = False
+        self._writer.write(encoded.data)
 
-        response: Any = None
-        content: list[bytes] = []
-        while not isinstance(event := protocol.next_event(), h11.EndOfMessage):
-            if event is h11.NEED_DATA:
+        data = self._excess or await self._reader.read(READ_CHUNK_BYTES)
+        parsed = parse_whole_response(request, data)
+        if parsed is None:
+            parser = ResponseParser(request)
+            while (parsed := parser.feed(data)) is None:
                 data = await self._reader.read(READ_CHUNK_BYTES)
-                if not data and response is None:
-                    raise ConnectionResetError("the connection was closed without a response")
-                protocol.receive_data(data)
-            elif isinstance(event, h11.Response):
-                response = event
-            elif isinstance(event, h11.Data):
-                content.append(bytes(event.data))
 
-        if protocol.our_state is h11.DONE and protocol.their_state is h11.DONE:
-            protocol.start_next_cycle()
-        return httpx.Response(
-            response.status_code,
-            headers=response.headers.raw_items(),
-            content=b"".join(content),
-            request=request,
-        )
+        self._excess = parsed.excess
+        self._is_idle = encoded.keeps_alive and parsed.keeps_alive
+        return parsed.response
 
     def close(self) -> None:
         """Close the connection without flushing it."""

@@ -6,10 +6,11 @@ import json
 import re
 from base64 import b64encode
 from collections.abc import Collection, Iterator, Mapping
+from functools import lru_cache
 from typing import Annotated, Any, TypeVar
 from urllib.parse import quote, urlsplit
 
-from msgspec import UNSET, Meta
+from msgspec import UNSET, Meta, Struct
 from msgspec.json import encode
 
 from weaklink.harness.base.errors import suggest_spelling
@@ -33,6 +34,7 @@ READ_OPERATIONS = frozenset(("read", "get", "elements"))
 TAKE_OPERATIONS = frozenset(("dequeue", "receive", "drain", "acquire"))
 # Operations that can use what the client's last `receive` captured, such as a receipt handle.
 SETTLE_OPERATIONS = frozenset(("ack", "reject"))
+CACHED_TEMPLATES = 1024  # More than a plan has.
 PLACEHOLDER_PATTERN = re.compile(
     rf"\{{(?:\{{(?P<escaped>[^\W\d]\w*)\}}|(?P<name>[^\W\d]\w*)(?P<suffix>{BASE64_SUFFIX}|:text)?)\}}"
 )
@@ -73,16 +75,39 @@ def render_text(template: str, placeholders: Mapping[str, Any], *, in_url: bool 
     >>> render_text("{key}, {key:base64}", {"key": 2})
     '2, Mg=='
     """
+    if "{" not in template:
+        return template
+    rendered = ""
+    for part in _split_template(template):
+        if isinstance(part, str):
+            rendered += part
+            continue
+        text = format_text(_lookup_placeholder(part.name, placeholders))
+        if part.is_base64:
+            text = b64encode(text.encode()).decode()
+        rendered += quote(text, safe="") if in_url else text
+    return restore_braces(rendered)
 
-    def substitute(match: re.Match[str]) -> str:
+
+class _Placeholder(Struct, frozen=True):
+    name: str
+    is_base64: bool
+
+
+@lru_cache(CACHED_TEMPLATES)
+def _split_template(template: str) -> tuple[str | _Placeholder, ...]:
+    """Return the literal texts and the placeholders of a template, in order."""
+    template = protect_doubled_braces(template)
+    parts: list[str | _Placeholder] = []
+    end = 0
+    for match in PLACEHOLDER_PATTERN.finditer(template):
+        parts.append(template[end : match.start()])
+        end = match.end()
         if escaped_name := match["escaped"]:
-            return f"{{{escaped_name}}}"
-        rendered = format_text(_lookup_placeholder(match["name"], placeholders))
-        if match["suffix"] == BASE64_SUFFIX:
-            rendered = b64encode(rendered.encode()).decode()
-        return quote(rendered, safe="") if in_url else rendered
-
-    return restore_braces(PLACEHOLDER_PATTERN.sub(substitute, protect_doubled_braces(template)))
+            parts.append(f"{{{escaped_name}}}")
+        else:
+            parts.append(_Placeholder(match["name"], match["suffix"] == BASE64_SUFFIX))
+    return (*parts, template[end:])
 
 
 def render_url(template: str, placeholders: Mapping[str, Any]) -> str:
@@ -102,6 +127,8 @@ def render_url(template: str, placeholders: Mapping[str, Any]) -> str:
 
 def format_text(value: Any) -> str:
     """Return a string unchanged, and any other value as JSON."""
+    if type(value) is int:  # The usual key or value, for which the encoder is slow to set up.
+        return str(value)
     return value if isinstance(value, str) else json.dumps(value)
 
 

@@ -71,6 +71,8 @@ class ServiceResponse(Struct, frozen=True):
 
     def select_header(self, path: str) -> Any:
         """Return the value at a path such as `headers.etag` or `cookies.sid`, or else None."""
+        if "headers." not in path and "cookies." not in path:
+            return None
         names = _HEADER_REFERENCE.findall(path)
         headers = {name: self.headers[name] for name in names if name in self.headers}
         names = [quoted or plain for quoted, plain in _COOKIE_REFERENCE.findall(path)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 from weaklink.harness.base.errors import truncate_middle
@@ -22,6 +23,7 @@ from weaklink.harness.clients.outcome import (
 )
 from weaklink.harness.clients.request_codes import ERROR_REPLY
 from weaklink.harness.clients.request_rendering import (
+    CACHED_TEMPLATES,
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
     SETTLE_OPERATIONS,
@@ -62,9 +64,9 @@ class TextRequest(Options):
     fail_on: OneOrMany[str] = ()
 
     @property
-    def response_lines(self) -> list[str]:
+    def response_lines(self) -> tuple[str, ...]:
         """The template of each line of a successful response."""
-        return LINE_BREAK.split(self.response.rstrip("\r\n"))
+        return _split_response(self.response)
 
     def list_captures(self) -> list[str]:
         """Return the names of the placeholders in `response`."""
@@ -73,19 +75,36 @@ class TextRequest(Options):
 
     def render(self, placeholders: Mapping[str, Any]) -> bytes:
         """Return the request as bytes. Raise ValueError for an unknown placeholder."""
-        ends_with_newline = self.send.endswith("\n")
-        text = self.send if ends_with_newline else "\r\n".join((*LINE_BREAK.split(self.send), ""))
-        lines = re.split("(?<=\n)", text)[:-1]  # Each keeps its line break.
-
-        with_defaults = {"size": 0, "value": "", **placeholders}
         rendered = ""
-        for line, next_line in zip(lines, [*lines[1:], "{value}"], strict=True):
-            # `{size}` is the size of the value if that is on this line or if this is the last line.
-            # Otherwise it is the size of the next line.
-            data = "{value}" if "{value}" in line else next_line.rstrip("\r\n")
-            size = len(render_text(data, with_defaults).encode())
+        for line, measured in _split_request(self.send):
+            size = 0
+            if measured:
+                with_defaults = {"size": 0, "value": "", **placeholders}
+                size = len(render_text(measured, with_defaults).encode())
             rendered += render_text(line, {**placeholders, "size": size})
         return rendered.encode()
+
+
+@lru_cache(CACHED_TEMPLATES)
+def _split_response(template: str) -> tuple[str, ...]:
+    return tuple(LINE_BREAK.split(template.rstrip("\r\n")))
+
+
+@lru_cache(CACHED_TEMPLATES)
+def _split_request(template: str) -> tuple[tuple[str, str], ...]:
+    """Return each line with its line break, and the template that its `{size}` measures, if any.
+
+    That is the value if it is on the same line, or if the line is the last. Otherwise it is the
+    next line.
+    """
+    if not template.endswith("\n"):
+        template = "\r\n".join((*LINE_BREAK.split(template), ""))
+    lines = re.split("(?<=\n)", template)[:-1]
+    pairs = []
+    for line, next_line in zip(lines, [*lines[1:], "{value}"], strict=True):
+        measured = "{value}" if "{value}" in line else next_line.rstrip("\r\n")
+        pairs.append((line, measured if "{size" in line else ""))
+    return tuple(pairs)
 
 
 def check_text_requests(
@@ -287,26 +306,42 @@ def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> di
     {'size': '5'}
     >>> _match_line("END", "VALUE k3 0 5", {})
     """
-    names: list[str] = []
-    match = re.fullmatch("".join(_regex_fragments(template, placeholders, names)), line, re.DOTALL)
+    known = tuple(
+        None if name and placeholders.get(name) is None else render_text(text, placeholders)
+        for text, name in _list_placeholders(template)
+    )
+    pattern, names = _compile_template(template, known)
+    match = pattern.fullmatch(line)
     return None if match is None else dict(zip(names, match.groups(), strict=True))
 
 
-def _regex_fragments(
-    template: str, placeholders: Mapping[str, Any], names: list[str]
-) -> Iterator[str]:
-    """Yield the parts of a regex for `template`, and append each group's name to `names`."""
+@lru_cache(CACHED_TEMPLATES)
+def _list_placeholders(template: str) -> tuple[tuple[str, str | None], ...]:
+    """Return the text and the name of each placeholder. An escaped one has no name."""
+    return tuple((match[0], match["name"]) for match in PLACEHOLDER_PATTERN.finditer(template))
+
+
+@lru_cache(CACHED_TEMPLATES)
+def _compile_template(
+    template: str, known: tuple[str | None, ...]
+) -> tuple[re.Pattern[str], tuple[str, ...]]:
+    """Return a regex for `template`, and the name of each group.
+
+    `known` has the text that each placeholder must match, or None if it captures.
+    """
+    regex = ""
+    names = []
     end = 0
-    for match in PLACEHOLDER_PATTERN.finditer(template):
-        yield re.escape(restore_braces(template[end : match.start()]))
+    for match, text in zip(PLACEHOLDER_PATTERN.finditer(template), known, strict=True):
+        regex += re.escape(restore_braces(template[end : match.start()]))
         end = match.end()
-        name = match["name"]
-        if name and placeholders.get(name) is None:
-            names.append(name)
-            yield "(.*?)"
+        if text is None:
+            names.append(match["name"])
+            regex += "(.*?)"
         else:
-            yield re.escape(render_text(match[0], placeholders))
-    yield re.escape(restore_braces(template[end:]))
+            regex += re.escape(text)
+    regex += re.escape(restore_braces(template[end:]))
+    return re.compile(regex, re.DOTALL), tuple(names)
 
 
 def _result_value(op: Op, captured: Mapping[str, str]) -> Any:

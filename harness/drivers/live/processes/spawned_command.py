@@ -51,7 +51,7 @@ class SpawnedCommand:
         return self._process.poll()
 
     async def wait(self) -> int:
-        """Wait until the command has exited, stop reading its output, and return its exit status."""
+        """Wait until the command has exited, stop reading its output, and return its status."""
         interval_s = FIRST_EXIT_POLL_S
         while (status := self.returncode) is None:
             await asyncio.sleep(interval_s)
