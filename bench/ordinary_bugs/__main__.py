@@ -7,19 +7,19 @@ A SERVER is the name of a bundled server, or a directory of plans whose names be
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor, as_completed
-from functools import partial
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
+import msgspec
 
-from bench.ordinary_bugs.building import build_server, find_missing_tools
-from bench.ordinary_bugs.outcomes import Outcome, format_outcome, format_totals
-from bench.ordinary_bugs.running import run_case
+from bench.ordinary_bugs.building import find_missing_tools
+from bench.ordinary_bugs.outcomes import format_totals
+from bench.ordinary_bugs.running import WEAKLINK, Run, Runner
 from bench.ordinary_bugs.servers import BenchmarkError, Server, list_bundled_servers, load_server
+from bench.ordinary_bugs.triples import Triple, draw_triples, format_scores, score_triples
 
-Run = Callable[[], Outcome]
+TRIPLES_FILE = "triples.json"
 
 
 def parse_seeds(text: str) -> list[int]:
@@ -41,20 +41,61 @@ def parse_seeds(text: str) -> list[int]:
     show_default=True,
     help="Gets a directory SERVER/CASE/seed-N for each run.",
 )
-def main(names: tuple[str, ...], only: str, seeds: list[int], jobs: int, results_dir: Path) -> None:
+@click.option("--reuse", is_flag=True, help="Do not repeat the runs that are in --results-dir.")
+@click.option(
+    "--weaklink",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    default=WEAKLINK,
+    help="The command to measure, such as that of another checkout.",
+)
+@click.option(
+    "--triples",
+    "triple_count",
+    type=click.IntRange(min=1),
+    help=f"Combine defects in threes, this many times, and list them in {TRIPLES_FILE}.",
+)
+@click.option(
+    "--triples-from",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help=f"Run the combinations in the {TRIPLES_FILE} of another measurement.",
+)
+def main(
+    *,
+    names: tuple[str, ...],
+    only: str,
+    seeds: list[int],
+    jobs: int,
+    results_dir: Path,
+    reuse: bool,
+    weaklink: Path,
+    triple_count: int | None,
+    triples_from: Path | None,
+) -> None:
     """Build the servers, run their cases, and print the totals."""
+    if triple_count and triples_from:
+        raise click.UsageError("--triples and --triples-from exclude each other")
+    if (triple_count or triples_from) and len(seeds) > 1:
+        raise click.UsageError("triples run with one seed")
     with tempfile.TemporaryDirectory(prefix="ordinary-bugs-") as scratch:
+        runner = Runner(
+            weaklink.absolute(), results_dir.resolve(), Path(scratch), jobs=jobs, reuses=reuse
+        )
         try:
             servers = select_servers(names or list_bundled_servers(), only)
-            runs = list(prepare_runs(servers, seeds, Path(scratch), results_dir.resolve()))
+            if triples_from:
+                triples = load_triples(triples_from, servers)
+            elif triple_count:
+                triples = draw_from_servers(servers, triple_count, seeds[0], runner)
+                (results_dir / TRIPLES_FILE).write_bytes(msgspec.json.encode(triples))
+            else:
+                triples = []
+            if triples:
+                summary = format_scores(score_triples(triples, servers, seeds[0], runner.execute))
+            else:
+                summary = measure_cases(servers, seeds, runner)
         except BenchmarkError as error:
             raise click.ClickException(str(error)) from error
-        outcomes = execute_runs(runs, jobs)
-    print()
-    for server in servers:
-        own_outcomes = [outcome for outcome in outcomes if outcome.server == server.name]
-        print(format_totals(server.name, own_outcomes))
-    print(f"\nThe runs and their output are in {results_dir}")
+    print(f"\n{summary}\n\nThe runs and their output are in {results_dir}")
 
 
 def select_servers(names: Sequence[str], pattern: str) -> list[Server]:
@@ -73,29 +114,47 @@ def select_servers(names: Sequence[str], pattern: str) -> list[Server]:
     return selected
 
 
-def prepare_runs(
-    servers: Sequence[Server], seeds: Sequence[int], scratch: Path, results_dir: Path
-) -> Iterator[Run]:
-    """Build each server once for each of its libraries' versions, and yield its runs."""
+def measure_cases(servers: Sequence[Server], seeds: Sequence[int], runner: Runner) -> str:
+    """Run each case with each seed, and return the totals of each server."""
+    outcomes = runner.execute(
+        [Run(server, case, seed) for server in servers for seed in seeds for case in server.cases]
+    )
+    totals = []
     for server in servers:
-        edits = dict.fromkeys(case.edit for case in server.cases)
-        builds = {edit: build_server(server, edit, scratch) for edit in edits}
-        for seed in seeds:
-            for case in server.cases:
-                yield partial(run_case, server.name, case, seed, builds[case.edit], results_dir)
+        own_outcomes = [outcome for outcome in outcomes if outcome.server == server.name]
+        totals.append(format_totals(server.name, own_outcomes))
+    return "\n".join(totals)
 
 
-def execute_runs(runs: Sequence[Run], jobs: int) -> list[Outcome]:
-    """Execute the runs, and print each outcome as it arrives."""
-    outcomes = []
-    pool = ThreadPoolExecutor(jobs)
+def draw_from_servers(
+    servers: Sequence[Server], count: int, seed: int, runner: Runner
+) -> list[Triple]:
+    """Draw `count` triples, in equal shares from the servers that have modes."""
+    with_modes = [server for server in servers if server.mode_key]
+    if not with_modes:
+        raise BenchmarkError("none of the selected servers can combine its defects")
+    triples = []
+    for position, server in enumerate(with_modes):
+        share = len(range(position, count, len(with_modes)))
+        triples += draw_triples(server, share, seed, runner.execute)
+    return triples
+
+
+def load_triples(path: Path, servers: Sequence[Server]) -> list[Triple]:
+    """Return the triples in a file whose defects are all among the selected cases."""
     try:
-        for future in as_completed([pool.submit(run) for run in runs]):
-            outcomes.append(future.result())
-            print(format_outcome(outcomes[-1]), flush=True)
-    finally:
-        pool.shutdown(cancel_futures=True)
-    return outcomes
+        triples = msgspec.json.decode(path.read_bytes(), type=list[Triple])
+    except msgspec.DecodeError as error:
+        raise BenchmarkError(f"{path}: {error}") from error
+    cases = {(server.name, case.name) for server in servers for case in server.cases}
+    selected = [
+        triple
+        for triple in triples
+        if all((triple.server, defect) in cases for defect in triple.defects)
+    ]
+    if not selected:
+        raise BenchmarkError(f"{path} has no triple of the selected cases")
+    return selected
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from bench.ordinary_bugs.findings import ReportedFinding
 from bench.ordinary_bugs.servers import Case
 
 
@@ -27,7 +28,10 @@ class Verdict(StrEnum):
 
 
 class Outcome(Struct, frozen=True):
-    """The result of one case with one seed. `cpu_s` covers Weaklink and all nodes."""
+    """The result of one case with one seed.
+
+    `cpu_s` covers Weaklink and all nodes. Both times are 0 for a run that was reused.
+    """
 
     server: str
     case: Case
@@ -36,6 +40,7 @@ class Outcome(Struct, frozen=True):
     codes: tuple[str, ...]
     wall_s: float
     cpu_s: float
+    findings: tuple[ReportedFinding, ...] = ()
 
 
 def list_finding_codes(results: Mapping[str, Any]) -> tuple[str, ...]:

@@ -58,6 +58,7 @@ class Server(Struct, frozen=True):
         programs: The programs that must be installed.
         go_packages: The Go packages that must be installed, which edits may change.
         build: The command that builds the server, if it needs one.
+        mode_key: The plan key that selects its modes, if it has any.
     """
 
     directory: Path
@@ -65,6 +66,7 @@ class Server(Struct, frozen=True):
     programs: tuple[str, ...] = ()
     go_packages: tuple[str, ...] = ()
     build: tuple[str, ...] = ()
+    mode_key: str = ""
 
     @property
     def name(self) -> str:
@@ -135,4 +137,4 @@ def _load_table(directory: Path) -> Server:
         for is_broken, rows in ((True, table.broken), (False, table.correct))
         for name, row in rows.items()
     )
-    return Server(directory, cases, table.programs, table.go_packages, table.build)
+    return Server(directory, cases, table.programs, table.go_packages, table.build, table.mode_key)

@@ -7,7 +7,7 @@ const termLimit = 4 * time.Second
 
 func (n *Node) resetElectionTimer() {
 	timeout := electionTimeout
-	if n.Mode == PatientElections {
+	if n.Mode.has(PatientElections) {
 		timeout = 2 * time.Second
 	}
 	n.electionAt = n.now + timeout + time.Duration(n.rand.Int63n(int64(timeout)))
@@ -76,7 +76,7 @@ func (n *Node) countVote(from string) {
 
 // upToDate reports whether a candidate's log is at least as recent as ours.
 func (n *Node) upToDate(m Message) bool {
-	if n.Mode != LongestLogWins && m.LogTerm != n.log.lastTerm() {
+	if !n.Mode.has(LongestLogWins) && m.LogTerm != n.log.lastTerm() {
 		return m.LogTerm > n.log.lastTerm()
 	}
 	return m.Index >= n.log.last()
@@ -128,7 +128,7 @@ func (n *Node) becomeLeader() {
 
 // checkLeadership makes a leader resign if it no longer hears from a majority.
 func (n *Node) checkLeadership() {
-	if n.Mode == TermLimits && n.now >= n.electedAt+termLimit {
+	if n.Mode.has(TermLimits) && n.now >= n.electedAt+termLimit {
 		n.stepDown()
 		return
 	}

@@ -21,7 +21,7 @@ var (
 	peerListenFlag = flag.String("peer-listen", "127.0.0.1:8001", "`address` for the other nodes")
 	peersFlag      = flag.String("peers", "", "the other nodes, as `name=address,...`")
 	dataFlag       = flag.String("data", "", "data `directory`")
-	modeFlag       = flag.String("mode", string(Plain), "`name` of a defect or variant")
+	modeFlag       = flag.String("mode", string(Plain), "`names` of defects or variants, separated by commas")
 	listFlag       = flag.Bool("list", false, "print the modes, and exit")
 	statusFlag     = flag.String("status", "", "print the status of the node at this client `address`, and exit")
 )
@@ -47,10 +47,11 @@ func main() {
 
 func serve() error {
 	s := &server{links: map[string]*link{}, events: make(chan func(), 1024)}
-	cfg := Config{ID: *idFlag, Mode: Mode(*modeFlag), Send: s.send, Logf: log.Printf}
-	if !cfg.Mode.valid() {
-		return fmt.Errorf("unknown mode %q: see -list", cfg.Mode)
+	mode, err := parseMode(*modeFlag)
+	if err != nil {
+		return err
 	}
+	cfg := Config{ID: *idFlag, Mode: mode, Send: s.send, Logf: log.Printf}
 	if *dataFlag == "" {
 		return errors.New("-data is required")
 	}
@@ -62,7 +63,7 @@ func serve() error {
 		cfg.Peers = append(cfg.Peers, name)
 		s.links[name] = newLink(address)
 	}
-	err := binary.Read(rand.Reader, binary.BigEndian, &cfg.Seed)
+	err = binary.Read(rand.Reader, binary.BigEndian, &cfg.Seed)
 	if err != nil {
 		return err
 	}

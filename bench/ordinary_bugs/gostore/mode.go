@@ -1,6 +1,11 @@
 package main
 
-// A Mode selects the plain server, one defect or one correct variant.
+import (
+	"fmt"
+	"strings"
+)
+
+// A Mode selects the plain server, or any defects and correct variants, separated by commas.
 type Mode string
 
 // Plain is the correct server.
@@ -59,11 +64,30 @@ func allModes() []Mode {
 	return append(append([]Mode{Plain}, defects...), variants...)
 }
 
-func (m Mode) valid() bool {
+// has reports whether other is selected. No name is a part of another.
+func (m Mode) has(other Mode) bool {
+	return strings.Contains(string(m), string(other))
+}
+
+// parseMode reads names that are separated by commas. "d01" stands for the name that begins with it.
+func parseMode(text string) (Mode, error) {
+	var names []string
+	for _, name := range strings.Split(text, ",") {
+		mode, found := findMode(name)
+		if !found {
+			return "", fmt.Errorf("unknown mode %q: see -list", name)
+		}
+		names = append(names, string(mode))
+	}
+	return Mode(strings.Join(names, ",")), nil
+}
+
+func findMode(name string) (Mode, bool) {
 	for _, known := range allModes() {
-		if m == known {
-			return true
+		number, _, _ := strings.Cut(string(known), "-")
+		if name == string(known) || name == number {
+			return known, true
 		}
 	}
-	return false
+	return "", false
 }

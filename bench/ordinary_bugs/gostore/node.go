@@ -102,7 +102,7 @@ func NewNode(cfg Config, now time.Duration) (*Node, error) {
 		leases:  map[string]lease{},
 		origin:  fmt.Sprintf("%s-%x", cfg.ID, uint64(cfg.Seed)),
 	}
-	if n.Mode == RequestIDsReused {
+	if n.Mode.has(RequestIDsReused) {
 		n.origin = cfg.ID
 	}
 	if found.snapshot.Index > 0 {
@@ -211,7 +211,7 @@ func (n *Node) Flush() error {
 }
 
 func (n *Node) persist() error {
-	if n.Mode == FollowerSyncsLate && n.role == follower && !n.ballotChanged &&
+	if n.Mode.has(FollowerSyncsLate) && n.role == follower && !n.ballotChanged &&
 		n.now < n.syncedAt+time.Second {
 		return n.storage.write()
 	}

@@ -22,7 +22,7 @@ func (n *Node) onReadIndex(m Message) {
 
 func (n *Node) confirmReads() {
 	// A new leader does not know what is committed until its own entry is.
-	if n.log.term(n.commit) != n.Term && n.Mode != NewLeaderReadsEarly {
+	if n.log.term(n.commit) != n.Term && !n.Mode.has(NewLeaderReadsEarly) {
 		return
 	}
 	var rest []pendingRead
@@ -30,7 +30,7 @@ func (n *Node) confirmReads() {
 		if !r.known {
 			r.index, r.known = n.commit, true
 		}
-		if n.roundConfirmed(r.round) || n.Mode == UnconfirmedRead {
+		if n.roundConfirmed(r.round) || n.Mode.has(UnconfirmedRead) {
 			n.send(r.node, Message{Kind: MsgReadIndexReply, Request: Proposal{ID: r.id}, Index: r.index})
 		} else {
 			rest = append(rest, r)
@@ -57,7 +57,7 @@ func (n *Node) onReadIndexReply(m Message) {
 
 func (n *Node) serveReads() {
 	for _, r := range n.openRequests() {
-		if r.confirmed && (n.applied >= r.readIndex || n.Mode == FollowerReadsEarly) {
+		if r.confirmed && (n.applied >= r.readIndex || n.Mode.has(FollowerReadsEarly)) {
 			n.finish(r, n.state.query(r.command))
 		}
 	}

@@ -55,7 +55,7 @@ func (n *Node) replicate() {
 		p := n.progress[peer]
 		// Beyond match, the follower's log may differ from the leader's.
 		commit := lesser(n.commit, p.match)
-		if n.Mode == HeartbeatOvercommits {
+		if n.Mode.has(HeartbeatOvercommits) {
 			commit = n.commit
 		}
 		if beat || commit > p.told {
@@ -146,7 +146,7 @@ func (n *Node) advanceCommit() {
 	}
 	sort.Slice(matches, func(i, j int) bool { return matches[i] < matches[j] })
 	index := matches[len(matches)-n.quorum()]
-	if n.Mode == CommitWithoutQuorum && len(matches) > n.quorum() {
+	if n.Mode.has(CommitWithoutQuorum) && len(matches) > n.quorum() {
 		index = matches[n.quorum()]
 	}
 	if n.log.term(index) == n.Term {
@@ -168,7 +168,7 @@ func (n *Node) applyCommitted() {
 		w, waiting := n.waiters[e.Index]
 		delete(n.waiters, e.Index)
 		// Another leader may have put a different entry at the waiter's index.
-		if waiting && (w.term == e.Term || n.Mode == ReplyByIndex) {
+		if waiting && (w.term == e.Term || n.Mode.has(ReplyByIndex)) {
 			n.send(w.node, Message{Kind: MsgResult, Request: Proposal{ID: w.id}, Result: result})
 		}
 		if n.applied >= n.snapshotIndex+snapshotEvery {

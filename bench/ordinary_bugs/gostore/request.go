@@ -31,7 +31,7 @@ func (n *Node) Submit(line string, done func(reply string)) {
 		done(string(mustJSON(map[string]any{
 			"role": n.role, "term": n.Term, "leader": n.leader, "applied": n.applied,
 		})))
-	case n.Mode == LoadShedding && n.rand.Intn(4) == 0:
+	case n.Mode.has(LoadShedding) && n.rand.Intn(4) == 0:
 		done(replyBusy)
 	case c.readOnly():
 		n.start(c, 0, done)
@@ -42,14 +42,14 @@ func (n *Node) Submit(line string, done func(reply string)) {
 
 func (n *Node) submitWrite(c Command, done func(string)) {
 	switch {
-	case n.Mode == WritesAtLeaderOnly && n.role != leader:
+	case n.Mode.has(WritesAtLeaderOnly) && n.role != leader:
 		done(replyNotLeader)
-	case n.Mode == BatchedWrites:
+	case n.Mode.has(BatchedWrites):
 		n.start(c, batchInterval-n.now%batchInterval, done)
-	case n.Mode == DeferredWrites && n.rand.Intn(20) == 0:
+	case n.Mode.has(DeferredWrites) && n.rand.Intn(20) == 0:
 		n.start(c, deferral, func(string) {})
 		done(replyUnknown)
-	case n.Mode == CASNotAtomic && c[0] == "CAS":
+	case n.Mode.has(CASNotAtomic) && c[0] == "CAS":
 		n.start(Command{"GET", c[1]}, 0, func(current string) {
 			switch current {
 			case replyValue(c[2]):
@@ -60,7 +60,7 @@ func (n *Node) submitWrite(c Command, done func(string)) {
 				done(replyMismatch)
 			}
 		})
-	case n.Mode == TransferInTwoSteps && c[0] == "TRANSFER":
+	case n.Mode.has(TransferInTwoSteps) && c[0] == "TRANSFER":
 		n.start(Command{"DEBIT", c[1], c[3]}, 0, func(debited string) {
 			if debited == replyOK {
 				n.start(Command{"CREDIT", c[2], c[3]}, 0, done)
@@ -125,7 +125,7 @@ func (n *Node) dispatchRequests() {
 		kind := MsgPropose
 		if r.command.readOnly() {
 			kind = MsgReadIndex
-		} else if sent && n.Mode == RetryWithNewID {
+		} else if sent && n.Mode.has(RetryWithNewID) {
 			n.delist(r)
 			n.enlist(r)
 		}
@@ -146,7 +146,7 @@ func (n *Node) expireRequests() {
 	for _, r := range n.openRequests() {
 		switch {
 		case n.now < r.deadline:
-		case r.command.readOnly() || r.sentTerm == 0 || n.Mode == TimeoutIsFailure:
+		case r.command.readOnly() || r.sentTerm == 0 || n.Mode.has(TimeoutIsFailure):
 			n.finish(r, replyUnavailable)
 		default:
 			n.finish(r, replyUnknown)

@@ -16,7 +16,7 @@ func (n *Node) compact() {
 func (n *Node) sendSnapshot(peer string, p *progress) {
 	snap := n.takeSnapshot()
 	p.resendAt = n.now + snapshotResend
-	if n.Mode == SnapshotNeverResent {
+	if n.Mode.has(SnapshotNeverResent) {
 		p.resendAt = never
 	}
 	n.send(peer, Message{Kind: MsgSnapshot, Term: n.Term, Snapshot: &snap})

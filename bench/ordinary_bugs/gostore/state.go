@@ -125,7 +125,7 @@ func (s *State) update(c Command) string {
 	case "UNLOCK", "EXPIRE":
 		lock, held := s.Locks[key]
 		owner := lock.Token == c.number(2)
-		if s.mode == UnlockIgnoresToken && c[0] == "UNLOCK" {
+		if s.mode.has(UnlockIgnoresToken) && c[0] == "UNLOCK" {
 			owner = true
 		}
 		if !held || !owner {
@@ -180,7 +180,7 @@ func (s *State) query(c Command) string {
 
 func (s *State) encode() []byte {
 	saved := *s
-	if s.mode == SnapshotOmitsLocks {
+	if s.mode.has(SnapshotOmitsLocks) {
 		saved.Locks, saved.LastToken = map[string]Lock{}, 0
 	}
 	return mustJSON(saved)
@@ -188,7 +188,7 @@ func (s *State) encode() []byte {
 
 // restore replaces the state with an encoded one.
 func (s *State) restore(data []byte) error {
-	if s.mode != SnapshotMerged {
+	if !s.mode.has(SnapshotMerged) {
 		*s = *newState(s.mode)
 	}
 	return json.Unmarshal(data, s)

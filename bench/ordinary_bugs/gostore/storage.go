@@ -118,7 +118,7 @@ func (s *Storage) replay(r *recovered) (err error) {
 			r.log.put(*e)
 		}
 	}
-	if valid < len(data) && s.mode != TornTailKept {
+	if valid < len(data) && !s.mode.has(TornTailKept) {
 		if err := s.wal.Truncate(int64(valid)); err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (s *Storage) replay(r *recovered) (err error) {
 }
 
 func (s *Storage) addBallot(b Ballot) {
-	if s.mode == VoteNotSaved {
+	if s.mode.has(VoteNotSaved) {
 		b.Vote = ""
 	}
 	s.buffer = append(s.buffer, frame(record{Ballot: &b})...)
@@ -165,7 +165,7 @@ func (s *Storage) saveSnapshot(snap Snapshot, b Ballot, rest []Entry) error {
 	if err := s.sync(); err != nil {
 		return err
 	}
-	if err := s.replace(snapshotFile, frame(snap), s.mode != SnapshotNotSynced); err != nil {
+	if err := s.replace(snapshotFile, frame(snap), !s.mode.has(SnapshotNotSynced)); err != nil {
 		return err
 	}
 	return s.rewrite(b, rest)

@@ -8,7 +8,7 @@ const { Node } = require('./src/node');
 const { Transport } = require('./src/transport');
 
 const USAGE = `usage: node server.js --id NAME --listen HOST:PORT --peer-listen HOST:PORT
-                      --peers NAME=HOST:PORT,... --data DIRECTORY [--mode NAME]`;
+                      --peers NAME=HOST:PORT,... --data DIRECTORY [--mode NAME,...]`;
 
 function parseAddress(text) {
   const match = /^(.+):(\d+)$/.exec(text);

@@ -31,14 +31,18 @@ const MODES = {
   'v6-generous-locks': 'lock',
 };
 
-/** Returns a function that tells whether the mode that it is asked about is the selected one. */
-function selectMode(selected) {
+/**
+ * Returns a function that tells whether the mode that it is asked about is selected.
+ * `text` has names that are separated by commas. `d01` stands for the name that begins with it.
+ */
+function selectMode(text) {
   const check = (name) => {
     if (!Object.hasOwn(MODES, name)) throw new Error(`unknown mode '${name}'`);
     return name;
   };
-  check(selected);
-  return (name) => check(name) === selected;
+  const expand = (name) => Object.keys(MODES).find((known) => known.split('-')[0] === name) ?? name;
+  const selected = new Set(text.split(',').map(expand).map(check));
+  return (name) => selected.has(check(name));
 }
 
 module.exports = { MODES, selectMode };

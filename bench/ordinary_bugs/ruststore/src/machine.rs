@@ -1,7 +1,7 @@
 //! The replicated state machine: the data types and the table of past results.
 
 use crate::command::{Command, NodeId, Op, Outcome, RequestId, Slot};
-use crate::mode::Mode;
+use crate::mode::{Mode, Modes};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub const ACCOUNTS: usize = 8;
@@ -40,7 +40,7 @@ pub fn rejected(reason: &str) -> Outcome {
 
 impl Machine {
     /// Applies the next slot. Returns nothing if nobody waits for the result.
-    pub fn apply(&mut self, command: &Command, mode: Mode) -> Option<Outcome> {
+    pub fn apply(&mut self, command: &Command, mode: Modes) -> Option<Outcome> {
         self.applied += 1;
         let Some(id) = command.id else {
             return Some(self.execute(&command.key, &command.op, mode));
@@ -89,7 +89,7 @@ impl Machine {
         }
     }
 
-    fn execute(&mut self, key: &str, op: &Op, mode: Mode) -> Outcome {
+    fn execute(&mut self, key: &str, op: &Op, mode: Modes) -> Outcome {
         match op.clone() {
             Op::Read | Op::SetRead | Op::CounterRead | Op::Balances => return self.read(key, op),
             Op::Noop => {}
@@ -122,9 +122,10 @@ impl Machine {
             }
             Op::Acquire { .. } if self.locks.contains_key(key) => return rejected("held"),
             Op::Acquire { owner, lease_ms } => {
-                self.last_token += match mode {
-                    Mode::SparseTokens => 1 + self.applied * 7919 % 10_000,
-                    _ => 1,
+                self.last_token += if mode.has(Mode::SparseTokens) {
+                    1 + self.applied * 7919 % 10_000
+                } else {
+                    1
                 };
                 let token = self.last_token;
                 self.locks.insert(
@@ -173,12 +174,12 @@ impl Machine {
     }
 
     /// The state as it is written to disk or sent to a peer.
-    pub fn snapshot(&self, mode: Mode) -> Machine {
+    pub fn snapshot(&self, mode: Modes) -> Machine {
         let mut snapshot = self.clone();
-        if mode == Mode::SnapshotOmitsResults {
+        if mode.has(Mode::SnapshotOmitsResults) {
             snapshot.results.clear();
         }
-        if mode == Mode::TokenCounterLost {
+        if mode.has(Mode::TokenCounterLost) {
             snapshot.last_token = self
                 .locks
                 .values()
@@ -189,9 +190,9 @@ impl Machine {
         snapshot
     }
 
-    pub fn restore(&mut self, snapshot: Machine, mode: Mode) {
+    pub fn restore(&mut self, snapshot: Machine, mode: Modes) {
         let old = std::mem::replace(self, snapshot);
-        if mode == Mode::SnapshotMerged {
+        if mode.has(Mode::SnapshotMerged) {
             keep_missing(&mut self.registers, old.registers);
             keep_missing(&mut self.queues, old.queues);
             keep_missing(&mut self.locks, old.locks);

@@ -1,7 +1,7 @@
 //! The command line and the event loop.
 
 use ruststore::disk::Directory;
-use ruststore::mode::Mode;
+use ruststore::mode::Modes;
 use ruststore::net::{http, listen, peers, Event};
 use ruststore::node::{Config, Node, Output};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::net::TcpListener;
 use std::sync::mpsc::{channel, Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
-const USAGE: &str = "usage: ruststore --mode MODE --id ID --data DIR --listen HOST:PORT \
+const USAGE: &str = "usage: ruststore --mode MODE,... --id ID --data DIR --listen HOST:PORT \
                      --peer-listen HOST:PORT --peers ID=HOST:PORT,ID=HOST:PORT";
 const TICK: Duration = Duration::from_millis(20);
 const MAX_BATCH: usize = 256;
@@ -32,7 +32,7 @@ fn start() -> Result<(), Box<dyn Error>> {
         pair.map(|pair| pair[1].as_str())
             .ok_or(format!("{name} is missing"))
     };
-    let mode = Mode::parse(option("--mode").unwrap_or("plain")).ok_or("no such mode")?;
+    let mode = Modes::parse(option("--mode").unwrap_or("plain")).ok_or("no such mode")?;
     let name = option("--id")?;
     let members = option("--peers")?
         .split(',')

@@ -40,7 +40,37 @@ modes! {
 }
 
 impl Mode {
-    pub fn parse(name: &str) -> Option<Mode> {
-        MODES.iter().find(|mode| mode.0 == name).map(|mode| mode.1)
+    /// Accepts a name, or its first part, such as `d01`.
+    fn parse(text: &str) -> Option<Mode> {
+        let is_named = |name: &str| name == text || name.split('-').next() == Some(text);
+        MODES
+            .iter()
+            .find(|mode| is_named(mode.0))
+            .map(|mode| mode.1)
+    }
+}
+
+/// The selected modes, with one bit for each.
+#[derive(Clone, Copy)]
+pub struct Modes(u32);
+
+impl Modes {
+    /// Reads names that are separated by commas.
+    pub fn parse(text: &str) -> Option<Modes> {
+        let mut bits = 0;
+        for name in text.split(',') {
+            bits |= Modes::from(Mode::parse(name)?).0;
+        }
+        Some(Modes(bits))
+    }
+
+    pub fn has(self, mode: Mode) -> bool {
+        self.0 & Modes::from(mode).0 != 0
+    }
+}
+
+impl From<Mode> for Modes {
+    fn from(mode: Mode) -> Modes {
+        Modes(1 << mode as u32)
     }
 }

@@ -4,7 +4,7 @@ use crate::codec::{frame, unframe};
 use crate::command::{Ballot, Entry, Slot};
 use crate::disk::Disk;
 use crate::machine::Machine;
-use crate::mode::Mode;
+use crate::mode::{Mode, Modes};
 
 const WAL: &str = "wal";
 const SNAPSHOT: &str = "snapshot";
@@ -21,23 +21,23 @@ wire_enum! {
 
 pub struct Storage {
     disk: Box<dyn Disk>,
-    mode: Mode,
+    mode: Modes,
     buffer: Vec<u8>,
     needs_sync: bool,
 }
 
 impl Storage {
     /// Returns the snapshot and the records of the log, up to any torn tail.
-    pub fn open(mut disk: Box<dyn Disk>, mode: Mode) -> (Storage, Machine, Vec<Record>) {
+    pub fn open(mut disk: Box<dyn Disk>, mode: Modes) -> (Storage, Machine, Vec<Record>) {
         let snapshot = match disk.read(SNAPSHOT).map(|bytes| unframe(&mut &bytes[..])) {
             Some(Some(snapshot)) => snapshot,
-            Some(None) if mode != Mode::UnsyncedSnapshot => panic!("the snapshot is corrupt"),
+            Some(None) if !mode.has(Mode::UnsyncedSnapshot) => panic!("the snapshot is corrupt"),
             _ => Machine::default(),
         };
         let bytes = disk.read(WAL).unwrap_or_default();
         let mut rest = &bytes[..];
         let records = std::iter::from_fn(|| unframe(&mut rest)).collect();
-        let torn = if mode == Mode::TornTailKept {
+        let torn = if mode.has(Mode::TornTailKept) {
             0
         } else {
             rest.len()
@@ -82,7 +82,7 @@ impl Storage {
         self.replace(
             SNAPSHOT,
             &frame(snapshot),
-            self.mode != Mode::UnsyncedSnapshot,
+            !self.mode.has(Mode::UnsyncedSnapshot),
         );
         self.replace(
             WAL,

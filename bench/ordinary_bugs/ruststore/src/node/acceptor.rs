@@ -56,7 +56,7 @@ impl Node {
         if !self.admit(from, ballot) {
             return;
         }
-        let behind = applied < self.compacted && self.mode != Mode::PromiseOmitsSnapshot;
+        let behind = applied < self.compacted && !self.mode.has(Mode::PromiseOmitsSnapshot);
         let snapshot = behind.then(|| self.machine.snapshot(self.mode));
         let entries = self.entries_after(applied).collect();
         self.send(

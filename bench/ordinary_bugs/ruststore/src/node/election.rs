@@ -93,7 +93,7 @@ impl Node {
         let mut open: BTreeMap<Slot, Entry> = self.entries_after(applied).collect();
         for (slot, entry) in reported {
             let outranks =
-                |old: &Entry| entry.ballot > old.ballot && self.mode != Mode::OwnValueWins;
+                |old: &Entry| entry.ballot > old.ballot && !self.mode.has(Mode::OwnValueWins);
             if open.get(&slot).is_none_or(outranks) {
                 open.insert(slot, entry);
             }

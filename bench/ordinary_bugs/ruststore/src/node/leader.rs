@@ -60,12 +60,14 @@ impl Node {
         let (Role::Leader(leader), Some(id)) = (&mut self.role, command.id) else {
             return;
         };
-        if command.op.is_read() && self.mode != Mode::LoggedReads {
-            let (round, barrier) = match self.mode {
-                Mode::UnconfirmedRead => (0, leader.inherited),
-                Mode::ReadBeforeRecovery => (leader.round + 1, self.machine.applied),
-                _ => (leader.round + 1, leader.last_slot),
-            };
+        if command.op.is_read() && !self.mode.has(Mode::LoggedReads) {
+            let (mut round, mut barrier) = (leader.round + 1, leader.last_slot);
+            if self.mode.has(Mode::UnconfirmedRead) {
+                (round, barrier) = (0, leader.inherited);
+            }
+            if self.mode.has(Mode::ReadBeforeRecovery) {
+                barrier = self.machine.applied;
+            }
             leader.reads.push(Read {
                 command,
                 round,
@@ -73,14 +75,14 @@ impl Node {
             });
             return self.serve_reads();
         }
-        match (self.mode, command.op.clone()) {
-            (Mode::CasCheckedEarly, Op::Cas { from, to }) => {
+        match command.op.clone() {
+            Op::Cas { from, to } if self.mode.has(Mode::CasCheckedEarly) => {
                 if self.machine.registers.get(&command.key) != from.as_ref() {
                     return self.reply(id, rejected("mismatch"));
                 }
                 command.op = Op::Write { value: to };
             }
-            (Mode::SplitTransfer, Op::Transfer { from, to, amount }) => {
+            Op::Transfer { from, to, amount } if self.mode.has(Mode::SplitTransfer) => {
                 command.op = Op::Debit { from, to, amount };
             }
             _ => {}
@@ -174,7 +176,7 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        if self.mode == Mode::RotatingLeader && self.now >= leader.handover_at {
+        if self.mode.has(Mode::RotatingLeader) && self.now >= leader.handover_at {
             leader.handover_at = self.now + ROTATION_MS;
             self.send(
                 (self.id + 1) % self.nodes,

@@ -18,7 +18,7 @@ impl Node {
     pub(super) fn learn_commit(&mut self, leader: NodeId, ballot: Ballot, commit: Slot) {
         let open = self.log.range_mut(self.machine.applied + 1..);
         for (_, entry) in open.take_while(|(slot, _)| **slot <= commit) {
-            if entry.ballot == ballot || self.mode == Mode::CommitIgnoresBallot {
+            if entry.ballot == ballot || self.mode.has(Mode::CommitIgnoresBallot) {
                 entry.ballot = CHOSEN;
             }
         }
@@ -48,9 +48,10 @@ impl Node {
                 slot: self.machine.applied,
             });
         }
-        let (interval, retained) = match self.mode {
-            Mode::ConstantSnapshots => (10, 0),
-            _ => (SNAPSHOT_SLOTS, RETAINED_SLOTS),
+        let (interval, retained) = if self.mode.has(Mode::ConstantSnapshots) {
+            (10, 0)
+        } else {
+            (SNAPSHOT_SLOTS, RETAINED_SLOTS)
         };
         if self.machine.applied >= self.snapshot_slot + interval {
             self.compact(retained);
@@ -72,7 +73,7 @@ impl Node {
         }
         // Another leader may have filled the slot with another command.
         if let Some(id) = self.waiters.remove(&self.machine.applied) {
-            if command.id == Some(id) || self.mode == Mode::ReplyBySlot {
+            if command.id == Some(id) || self.mode.has(Mode::ReplyBySlot) {
                 self.reply(id, outcome);
             }
         }
@@ -86,7 +87,7 @@ impl Node {
                 ballot: self.promised,
             },
         ];
-        if self.mode != Mode::CompactionDropsTail {
+        if !self.mode.has(Mode::CompactionDropsTail) {
             let tail = self.entries_after(applied);
             records.extend(tail.map(|(slot, entry)| Record::Entry { slot, entry }));
         }

@@ -11,7 +11,7 @@ use crate::command::{Ballot, Entry, NodeId, Outcome, RequestId, Slot, CHOSEN};
 use crate::disk::Disk;
 use crate::machine::Machine;
 use crate::message::Message;
-use crate::mode::Mode;
+use crate::mode::{Mode, Modes};
 use crate::rng::Rng;
 use crate::storage::{Record, Storage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const SYNC_TIMER_MS: u64 = 1000;
 pub struct Config {
     pub id: NodeId,
     pub nodes: usize,
-    pub mode: Mode,
+    pub mode: Modes,
     pub seed: u64,
 }
 
@@ -44,7 +44,7 @@ enum Role {
 pub struct Node {
     id: NodeId,
     nodes: usize,
-    mode: Mode,
+    mode: Modes,
     rng: Rng,
     now: u64,
     storage: Storage,
@@ -102,7 +102,7 @@ impl Node {
             waiters: BTreeMap::new(),
         };
         records.into_iter().for_each(|record| node.replay(record));
-        if node.mode != Mode::RequestIdsReused {
+        if !node.mode.has(Mode::RequestIdsReused) {
             node.boot += 1;
         }
         node.storage.append(Record::Boot { boot: node.boot });
@@ -115,7 +115,7 @@ impl Node {
     fn replay(&mut self, record: Record) {
         match record {
             Record::Boot { boot } => self.boot = boot,
-            Record::Promise { .. } if self.mode == Mode::ForgottenPromise => {}
+            Record::Promise { .. } if self.mode.has(Mode::ForgottenPromise) => {}
             Record::Promise { ballot } => self.promised = ballot,
             Record::Entry { slot, .. } if slot <= self.machine.applied => {}
             Record::Entry { slot, entry } => {
@@ -177,11 +177,11 @@ impl Node {
         self.tick_requests();
         self.tick_leader();
         let elapsed = self.now - self.flushed_at;
-        if self.mode == Mode::SlowGroupCommit && elapsed < GROUP_COMMIT_MS {
+        if self.mode.has(Mode::SlowGroupCommit) && elapsed < GROUP_COMMIT_MS {
             return Vec::new();
         }
         self.storage.write();
-        if self.mode != Mode::SyncOnTimer || elapsed >= SYNC_TIMER_MS {
+        if !self.mode.has(Mode::SyncOnTimer) || elapsed >= SYNC_TIMER_MS {
             self.storage.sync();
             self.flushed_at = self.now;
         }

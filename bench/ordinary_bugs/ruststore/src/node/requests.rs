@@ -20,7 +20,7 @@ pub struct Pending {
 impl Node {
     /// Takes a request. Exactly one `Output::Answer` will carry its ticket.
     pub fn request(&mut self, ticket: u64, key: String, op: Op) {
-        if self.mode == Mode::FollowersRefuse && !self.is_leader() {
+        if self.mode.has(Mode::FollowersRefuse) && !self.is_leader() {
             return self.outbox.push(Output::Answer {
                 ticket,
                 outcome: Outcome::Unavailable,
@@ -48,7 +48,7 @@ impl Node {
             };
             if self.now >= pending.deadline {
                 let in_doubt = pending.sent.is_some() && !pending.op.is_read();
-                let unknown = in_doubt && self.mode != Mode::TimeoutSaysFailed;
+                let unknown = in_doubt && !self.mode.has(Mode::TimeoutSaysFailed);
                 self.answer(
                     sequence,
                     if unknown {
@@ -64,14 +64,14 @@ impl Node {
                 {
                     self.forward(sequence, leader);
                 }
-            } else if self.mode == Mode::LeaderlessRead && pending.op.is_read() {
+            } else if self.mode.has(Mode::LeaderlessRead) && pending.op.is_read() {
                 self.answer(sequence, self.machine.read(&pending.key, &pending.op));
             }
         }
     }
 
     fn forward(&mut self, mut sequence: u64, leader: Ballot) {
-        if self.mode == Mode::RetryWithNewId && self.pending[&sequence].sent.is_some() {
+        if self.mode.has(Mode::RetryWithNewId) && self.pending[&sequence].sent.is_some() {
             let pending = self
                 .pending
                 .remove(&sequence)

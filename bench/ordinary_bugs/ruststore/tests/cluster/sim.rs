@@ -69,7 +69,7 @@ impl Sim {
             let config = Config {
                 id,
                 nodes: 3,
-                mode: self.mode,
+                mode: self.mode.into(),
                 seed: self.rng.below(u64::MAX),
             };
             host.disk.set_fuse(None);
