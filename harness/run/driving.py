@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from datetime import datetime
 from functools import partial
+from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -218,7 +219,7 @@ def _drive_test(
             path = stack.enter_context(ScratchDirectory())
         monitor = None
         if path and test.capabilities.runs_processes:
-            monitor = LogMonitor(interpreter, path, test.log_rules)
+            monitor = _create_log_monitor(test, interpreter, path, stack)
 
         def handle_status(status: DriverStatus) -> None:
             if monitor:
@@ -242,6 +243,19 @@ def _drive_test(
                     events += find_forbidden_lines(path, node, rules)
             for op in events:
                 interpreter.on_observation(op, 0)
+
+
+def _create_log_monitor(
+    test: build.RunnableTest, interpreter: Interpreter, path: Path, cleanup: ExitStack
+) -> LogMonitor:
+    if test.driver.kind is not DriverKind.LIVE or test.driver_config.is_sandboxed:
+        return LogMonitor(interpreter, path, test.log_rules)
+    # It imports ctypes, which a simulated run does not need.
+    from weaklink.harness.drivers.live.disks.directory_watch import DirectoryWatch
+
+    watch = DirectoryWatch(path / node for node in test.log_rules)
+    cleanup.callback(watch.close)
+    return LogMonitor(interpreter, path, test.log_rules, watch.may_have_changed)
 
 
 def save_history(run_dir: RunDirectory, test: build.RunnableTest, history: History) -> None:

@@ -7,7 +7,7 @@ checker/run/node_reports.py checks.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from fnmatch import fnmatch
 from pathlib import Path
@@ -52,11 +52,18 @@ class LogMonitor:
 
     Only output up to the last `poll` counts. After that, the nodes are stopped one by one, which
     may make the remaining ones log errors.
+
+    While `may_have_changed` returns False, the files are read only by an explicit `poll`.
     """
 
     def __init__(
-        self, interpreter: InterpreterPort, run_dir: Path, rules: Mapping[NodeId, LogRules]
+        self,
+        interpreter: InterpreterPort,
+        run_dir: Path,
+        rules: Mapping[NodeId, LogRules],
+        may_have_changed: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._may_have_changed = may_have_changed
         self._interpreter = interpreter
         self._run_dir = run_dir
         self._rules = rules
@@ -95,8 +102,12 @@ class LogMonitor:
     def _poll_if_due(self, now: Nanos) -> None:
         """Read the nodes' new log output, unless the last poll was too recent."""
         self._end_time = max(self._end_time, now + 1)
-        if self._last_poll is None or now >= self._last_poll + self._poll_interval:
+        if self._last_poll is not None and now < self._last_poll + self._poll_interval:
+            return
+        if self._may_have_changed() or self._last_poll is None:
             self.poll(now)
+        else:
+            self._last_poll = now
 
     def poll(self, now: Nanos) -> None:
         """Read the nodes' new log lines and assertion results, and timestamp them with `now`.
