@@ -13,8 +13,8 @@ from msgspec.structs import force_setattr, replace
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, mark_accepted
+from weaklink.checker.proof.symptoms import Symptom
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
     from weaklink.harness.history.history import History
@@ -248,31 +248,11 @@ class ViolationAlarm(Struct, frozen=True):
     """A violation that was detected while the history was being recorded.
 
     Attributes:
-        time: The time of the completion that revealed it, in nanoseconds.
+        time: The end of the part of the history that has it, in nanoseconds.
         description: A one-sentence explanation.
+        symptom: What kind of violation it is, if that is known.
     """
 
     time: Nanos
     description: str
-
-
-class OnlineChecker(Protocol):
-    """Checks a history as it is recorded, so that a run can stop at the first violation.
-
-    Attributes:
-        alarm: The violation, once no future event can make the history valid. None until then.
-    """
-
-    alarm: ViolationAlarm | None
-
-    def feed(self, op: Op) -> None:
-        """Process the next event of the history.
-
-        Args:
-            op: The event. Every event must be passed, in order.
-        """
-        ...
-
-    def close(self) -> None:
-        """Check the remaining events at the end of the history."""
-        ...
+    symptom: Symptom | None = None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,9 +14,10 @@ from weaklink.harness.build import plan_loader
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.build.describe.plan_info import simulates_user_code
 from weaklink.harness.build.libraries import prepare_dependencies, prepare_packages
-from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.build.plan_builder import as_plan
 from weaklink.harness.executors.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.executors.series import run_test
 from weaklink.harness.executors.subprocess_run import run_in_subprocess, run_in_user_namespace
 from weaklink.harness.interactive.cluster import Cluster
 from weaklink.harness.interactive.system_loader import load_system
@@ -29,7 +29,11 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import build_tree
 from weaklink.harness.publishing.matrices import MatrixCollector, MatrixResult
 from weaklink.harness.publishing.reports import refresh_index
-from weaklink.harness.results.repro_command import format_current_command, format_repro_command
+from weaklink.harness.results.repro_command import (
+    format_current_command,
+    format_episode_command,
+    format_repro_command,
+)
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
@@ -41,6 +45,8 @@ def run(
     """Run a plan once, and check the recorded history.
 
     A simulated run that fails is repeated once. The result's `replay` says whether it reproduced.
+    A test with episodes goes on after a failure. The result is then that of the first run that
+    failed, and its `episode_table` has the verdicts and the findings of the whole test.
     If the plan has a matrix, select one cell with the overrides, or use `run_matrix`.
 
     Args:
@@ -180,7 +186,13 @@ def load_and_run_plan(
         and not is_hash_seed_fixed()
         and simulates_user_code(loaded_plan, built.system)
     )
-    execute = partial(_execute_plan, results_dir, command)
+    options = RunOptions(
+        results_dir=results_dir,
+        command=command,
+        episode_command=format_episode_command(loaded_plan, flags),
+        replay_failure=True,
+    )
+    execute = partial(run_test, options=options, execute=run_plan)
     try:
         if needs_subprocess:
             return run_in_subprocess(execute, loaded_plan), loaded_plan
@@ -192,12 +204,3 @@ def load_and_run_plan(
 def _can_use_subprocess(plan: Plan) -> bool:
     # A plan defined in code refers to objects of this process, which a test may have modified.
     return plan.path is not None and not plan.system.name.startswith("__main__:")
-
-
-def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> RunResult:
-    """Run a plan once. `command` is saved as the shell command that reproduces the run."""
-    started = datetime.now().astimezone()
-    return run_plan(
-        plan,
-        RunOptions(results_dir=results_dir, started=started, command=command, replay_failure=True),
-    )

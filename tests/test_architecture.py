@@ -86,7 +86,7 @@ IO_BOUNDARY = (
     "weaklink.harness.executors.remote_task",
     "weaklink.harness.run.build_identity",
     "weaklink.harness.run.driving",
-    "weaklink.harness.run.episode_checks",
+    "weaklink.harness.executors.series",
     "weaklink.harness.run.harm",
     "weaklink.harness.run.run_plan",
     "weaklink.harness.run.saving",

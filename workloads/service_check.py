@@ -37,6 +37,7 @@ from weaklink.harness.interfaces.service_check import (
     ServiceStep,
     ServiceSteps,
     ServiceSymptom,
+    Wait,
 )
 
 CONNECTION_LOST = "connection-lost"
@@ -62,6 +63,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
         first_retry_delay: The wait after a failed round. It doubles, up to `RETRY_DELAY`.
         timeout: How long the check waits for the system to serve, or for a write to show.
         start_timeout: How long it waits for a node that has not served since it was restarted.
+        short_waits: What replaces these times, for failures that the test has already found.
     """
 
     nodes: Sequence[NodeId]
@@ -71,6 +73,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     timeout: Nanos
     first_retry_delay: Nanos = RETRY_DELAY
     start_timeout: Nanos = 0
+    short_waits: Mapping[Wait, Nanos] = {}
 
 
 class _Round(Struct):
@@ -109,6 +112,8 @@ class ServiceCheck:
         exempt_nodes: The nodes that need not serve, because they are removed or damaged.
         overwrites_values: Whether the check is incomplete without `write_used_keys`.
         last_failure: When the last request of a round that failed was sent.
+        lost_nodes: The nodes that have exited, and that nothing restarts. The caller maintains it.
+        expired_wait: What the check was waiting for when its time ran out, if it did.
     """
 
     def __init__(
@@ -121,6 +126,8 @@ class ServiceCheck:
         self.exempt_nodes: Collection[NodeId] = ()
         self.overwrites_values = sequence.read is not None
         self.last_failure: Nanos = 0
+        self.lost_nodes: Collection[NodeId] = ()
+        self.expired_wait: Wait | None = None
         self._starting_nodes: set[NodeId] = set()
         self._runner = runner
         self._sequence = sequence
@@ -278,8 +285,7 @@ class ServiceCheck:
         It is no relapse if a client's first request finds that a fault has closed its connection.
         """
         runner = self._runner
-        deadline = runner.now + self._settings.timeout + self._sequence.lease
-        start_deadline = runner.now + self._settings.start_timeout
+        began = runner.now
         keys = keys[: self._settings.max_keys]
         turn = streak = relapses = late_failures = 0
         streak_start = last_pass = runner.now
@@ -312,12 +318,12 @@ class ServiceCheck:
             if streak and len(failed_at) == 1 and not is_delay:
                 relapses += 1
                 streak = 0
-            limit = max(deadline, start_deadline) if self._awaits_start(failure) else deadline
-            if failure.symptom is ServiceSymptom.REFUSED and self._report.declared_refusals:
-                limit = max(limit, last_pass + self._settings.timeout)  # They may come at any time.
-            if runner.now >= limit:
+            if self._is_hopeless(failure):
+                break
+            if runner.now >= self._find_deadline(failure, began, last_pass):
                 late_failures += 1
             if late_failures == FINAL_ATTEMPTS:
+                self.expired_wait = self._classify_wait(failure)
                 break
             backoff = self._settings.first_retry_delay << (len(failed_at) - 1)
             yield gen.sleep(min(backoff, RETRY_DELAY))
@@ -328,6 +334,33 @@ class ServiceCheck:
         elif failure.symptom is not ServiceSymptom.NO_EFFECT:
             failure = yield from self._diagnose(failure, run, keys, turn)
         self._report.failure = failure
+
+    def _is_hopeless(self, failure: ServiceFailure) -> bool:
+        """Return whether a round fails because of nodes that have exited, so that none can pass."""
+        if failure.is_partial:
+            return all(node in self.lost_nodes for node in failure.nodes)
+        nodes = self._settings.nodes
+        lost = [node for node in nodes if node in self.lost_nodes and node not in self.exempt_nodes]
+        return 2 * len(lost) >= len(nodes)
+
+    def _classify_wait(self, failure: ServiceFailure) -> Wait:
+        if failure.symptom is ServiceSymptom.NO_EFFECT:
+            return Wait.EFFECT
+        if self._settings.start_timeout and self._awaits_start(failure):
+            return Wait.RESTART
+        return Wait.RECOVERY
+
+    def _find_deadline(self, failure: ServiceFailure, began: Nanos, last_pass: Nanos) -> Nanos:
+        """Return until when a check that `began` at that time repeats a round with this failure."""
+        settings = self._settings
+        short_wait = settings.short_waits.get(self._classify_wait(failure))
+        timeout = short_wait or settings.timeout
+        deadline = began + timeout + self._sequence.lease
+        if self._awaits_start(failure) and not short_wait:
+            deadline = max(deadline, began + settings.start_timeout)
+        if failure.symptom is ServiceSymptom.REFUSED and self._report.declared_refusals:
+            deadline = max(deadline, last_pass + timeout)  # They may come at any time.
+        return deadline
 
     def _awaits_start(self, failure: ServiceFailure) -> bool:
         """Return whether a round may have failed because a node is still loading its data."""
@@ -455,7 +488,7 @@ class ServiceCheck:
             waited = call.invoke.time - started
             is_empty = step.shows_effect is not None and call.last_op.code == "empty"
             lacks_effect = call.is_ok or is_empty
-            if waited > self._settings.timeout:
+            if waited > self._settings.short_waits.get(Wait.EFFECT, self._settings.timeout):
                 return call, lacks_effect
             if not lacks_effect and waited > CONFLICT_TIME and len(misses) > MIN_FAILURES:
                 return call, False

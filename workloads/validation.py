@@ -30,7 +30,7 @@ def check_workload(
     yield from _check_clients(plan, workload)
     if plan.route and system:
         yield from _check_route(plan, workload, system)
-    if plan.stop_on:
+    if plan.stops_at_violation:
         yield from _check_stop_on(plan, workload)
     if workload.rounds:
         yield from _check_rounds(plan, workload, system)
@@ -188,9 +188,20 @@ def _check_route(plan: Plan, workload: Workload, system: System) -> Iterator[Opt
         yield OptionError(("route", key), message, OptionCode.UNKNOWN_NAME)
 
 
+def list_prefix_checks(workload: Workload) -> list[str]:
+    """Return the names of a workload's checks for which a violation is final at any moment."""
+    from weaklink.checker.linearizability.checker import LinearizabilityChecker  # Slow to import.
+
+    return [
+        name
+        for name, checker in workload.checkers.items()
+        if workload.supports_op_list or isinstance(checker, LinearizabilityChecker)
+    ]
+
+
 def _check_stop_on(plan: Plan, workload: Workload) -> Iterator[OptionError]:
     yield from check_online_checking(plan)
-    if not any(hasattr(checker, "create_online_checker") for checker in workload.checkers.values()):
+    if not list_prefix_checks(workload):
         message = (
             f"the workload {plan.workload.name!r} has no check that can be made during the run"
         )

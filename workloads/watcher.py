@@ -45,11 +45,13 @@ class WorkloadWatcher:
     Attributes:
         starting_nodes: The nodes that a fault has restarted, and that have neither served nor
             crashed since.
+        lost_nodes: The nodes that have exited by themselves, and that nothing has restarted.
         last_failure: For a workload without a sequence, when it sent the last request that failed.
     """
 
     def __init__(self, report: ServiceReport, operations: Collection[str]) -> None:
         self.starting_nodes: set[NodeId] = set()
+        self.lost_nodes: set[NodeId] = set()
         self.last_failure: Nanos = 0
         self._report = report
         self._operations = operations
@@ -83,8 +85,10 @@ class WorkloadWatcher:
             fault = find_recorded_type(event.f, find_package_name(event))
             if event.value["state"] == "healed" and fault.node_effect is NodeEffect.DOWN:
                 self.starting_nodes.update(event.value.get("targets", ()))
+                self.lost_nodes.difference_update(self.starting_nodes)
         elif event.f == "state" and event.value == NODE_LOST:
             self.starting_nodes.discard(event.node or "")
+            self.lost_nodes.add(event.node or "")
         elif self.starting_nodes and event.is_client and event.type == OK and not is_local(event):
             self.starting_nodes.discard(self._report.find_node(event))
 

@@ -235,25 +235,6 @@ class LinearizabilityChecker(StagedChecker):
         else:
             yield CheckResult(Verdict.VALID, None, data)
 
-    def create_online_checker(self, *, in_subprocess: bool) -> Any:
-        """Create a checker with the same model that checks a history as it is recorded.
-
-        Args:
-            in_subprocess: Whether to check in a separate process, so as not to delay a live run.
-
-        Returns:
-            An object with the methods `feed(op)` and `close()`. Its `alarm` attribute is set when a
-                violation is found.
-        """
-        from weaklink.checker.linearizability.online import OnlineLinearizabilityChecker
-
-        checker = OnlineLinearizabilityChecker(self.model, self.split)
-        if not in_subprocess:
-            return checker
-        from weaklink.checker.linearizability.online_process import OnlineCheckerProcess
-
-        return OnlineCheckerProcess(checker)
-
 
 class _KeyDecider:
     """Decides for as many keys as the budget allows whether they are linearizable.

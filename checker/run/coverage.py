@@ -56,7 +56,7 @@ _OUTAGE_REMEDY = (
     f"If these faults are meant to stop the system, or end before it can fail over, set "
     f"{_NO_FAILOVER} in the plan. To make a long outage a failure, set `max_outage` in `limits`."
 )
-_FAILOVER_REMEDY = (
+FAILOVER_REMEDY = (
     f"If the system has no failover, set {_NO_FAILOVER} in the plan. To make a long outage a "
     "failure, set `max_outage` in `limits`."
 )
@@ -320,7 +320,7 @@ def _find_missing_failovers(episodes: Sequence[RecordedEpisode]) -> Iterator[Fin
     if unserved := _select_by_failover(episodes, FailoverOutcome.UNSERVED):
         yield FindingCode.TOO_FEW_OPERATIONS.finding(
             f"the other nodes served no update during {_name_episodes(unserved)}",
-            remedy=_FAILOVER_REMEDY,
+            remedy=FAILOVER_REMEDY,
             episodes=[episode.header.number for episode in unserved],
         )
 

@@ -51,6 +51,7 @@ class NoteCode(StrEnum):
     TRACE_FAILED = "trace-failed"
     REPORT_FAILED = "report-failed"
     TRACEBACK_SAVED = "traceback-saved"
+    OTHER_RUN_FAILED = "other-run-failed"
 
 
 # The notes that name a reason why the seed may not reproduce a simulated run.

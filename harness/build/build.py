@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from weaklink.checker.interface import Checker, OnlineChecker
+from weaklink.checker.interface import Checker
 from weaklink.harness.analysis.health_check import OperationHealthCheck
 from weaklink.harness.build.ambiguities import warn_about_ambiguities
 from weaklink.harness.build.plan_builder import BuiltPlan, PlanBuilder
@@ -38,6 +38,7 @@ from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
 
 if TYPE_CHECKING:
+    from weaklink.harness.build.online_checks import OnlineChecks
     from weaklink.harness.generator.interpreter import Interpreter
 
 
@@ -51,9 +52,8 @@ class RunnableTest(Struct, frozen=True):
         build_interpreter: Returns the interpreter of `generator`, given the functions that receive
             its events and its log messages.
         checkers: Check the history, by name.
-        online_checker: Checks during the run and can stop it, if the plan has `stop_on`.
-        episode_checkers: Those of `checkers` that can judge the history after each episode.
-        stop_episodes: Lets the current episode be the last. The run then ends as usual.
+        online_checks: Check the history during the run, which ends if they find a violation.
+        report_crash: Tells the episodes that a node has failed, which fails the current visit.
         log_rules: What each node must not log.
         exports: See `Workload.exports`.
         health_check: Aborts the run if its operations never succeed.
@@ -67,9 +67,8 @@ class RunnableTest(Struct, frozen=True):
     generator: Any
     build_interpreter: Callable[[Callable[[Op], None], Callable[[str], None] | None], Interpreter]
     checkers: Mapping[str, Checker]
-    online_checker: OnlineChecker | None = None
-    episode_checkers: Mapping[str, Checker] = {}
-    stop_episodes: Callable[[], None] = lambda: None
+    online_checks: OnlineChecks | None = None
+    report_crash: Callable[[], None] = lambda: None
     log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
     health_check: OperationHealthCheck | None = None
@@ -135,8 +134,8 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
     """
     # These are slow to import, and a command that only loads plans does not need them.
     from weaklink.harness.build.assembler import create_assembler
-    from weaklink.harness.build.checkers import build_online_checker
     from weaklink.harness.build.libraries import prepare_packages
+    from weaklink.harness.build.online_checks import build_online_checks
 
     built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
     packages = prepare_packages(built.plan, built.list_systems())
@@ -147,14 +146,13 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
     driver = assembler.build_driver(built)
     driver_config = assembler.build_driver_config(built)
 
-    # 2. The generator schedules the operations and faults. An online checker can stop it early.
-    online_checker = build_online_checker(built)
-    generator_builder = assembler.generator_builder(built, online_checker)
+    # 2. The generator schedules the operations and faults. Online checks can stop it early.
+    online_checks = build_online_checks(built)
+    generator_builder = assembler.generator_builder(built, online_checks)
     generator = generator_builder.build()
 
     # 3. The checkers give the verdicts on the history.
     checkers = assembler.checker_builder(built, reports_state=built.system.reports_state).build()
-    episode_checks = () if built.workload.needs_final_reads else built.workload.checkers
 
     return RunnableTest(
         driver,
@@ -162,9 +160,8 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         generator,
         partial(assembler.build_interpreter, built, generator),
         checkers,
-        online_checker,
-        episode_checkers={name: checkers[name] for name in episode_checks},
-        stop_episodes=generator_builder.stop_episodes,
+        online_checks,
+        report_crash=generator_builder.report_crash,
         log_rules=_log_rules_by_node(built.plan, built.system),
         exports=built.workload.exports,
         health_check=None

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 
 from weaklink.checker import REGISTRY
-from weaklink.checker.interface import Checker, OnlineChecker, Verdict
+from weaklink.checker.interface import Checker, Verdict
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
@@ -16,7 +16,7 @@ from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.build.driver_options import limits_bandwidth
-from weaklink.harness.build.plan_builder import BuiltPlan, CheckablePlan
+from weaklink.harness.build.plan_builder import CheckablePlan
 from weaklink.harness.build.system_config import log_rules
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
@@ -201,22 +201,3 @@ def names_any_check(plan: Plan) -> bool:
         or plan.limits
         or plan.expects_violation
     )
-
-
-def build_online_checker(built: BuiltPlan) -> OnlineChecker | None:
-    """Return the checker that runs during the test, if the plan has `stop_on`.
-
-    In a simulation it runs in step with the test, so that the run always stops at the same point.
-    In a live run it has its own process.
-    """
-    capable = [
-        checker
-        for checker in built.workload.checkers.values()
-        if hasattr(checker, "create_online_checker")
-    ]
-    if not built.plan.stop_on or not capable:
-        return None
-    online: OnlineChecker = capable[0].create_online_checker(
-        in_subprocess=not built.plan.driver.is_simulated
-    )
-    return online

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from itertools import cycle
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from weaklink.checker.interface import Verdict
+from weaklink.checker.run.prefixes import CheckRequest
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.build.online_checks import MAX_CHECK_WAIT, OnlineChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.build.state_rounds import make_trial_settings
 from weaklink.harness.generator.gated import GatedWorkload, WorkloadGate, hurry
@@ -29,7 +33,13 @@ from weaklink.harness.interfaces.driver import (
     select_driver,
 )
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.service_check import STAGE_F, RunStage, ServiceReport
+from weaklink.harness.interfaces.service_check import (
+    MIN_RECOVERY_TIME,
+    STAGE_F,
+    RunStage,
+    ServiceReport,
+    Wait,
+)
 from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, VisitResult
@@ -47,6 +57,7 @@ from weaklink.workloads.watcher import WorkloadWatcher
 
 # Reads that have no rate would overload a small server, if all the many clients sent them at once.
 MAX_PENDING_READS = 6
+CHECK_POLL_INTERVAL = 5 * MS  # The check of one visit takes a few of these.
 _REPLICA_OUTCOMES = {
     REPLICAS_SETTLED: ReplicaOutcome.EQUAL,
     REPLICAS_DIFFER: ReplicaOutcome.DIFFERENT,
@@ -71,7 +82,7 @@ class RecoveryChecks(Struct, frozen=True):
 
 
 class EpisodeStage:
-    """Runs the visits of a plan, until all have passed or one has left the system broken.
+    """Runs the visits of a plan, until all have passed or one has failed.
 
     The workload runs only during a visit. In between, the clients are free for the checks.
 
@@ -79,10 +90,7 @@ class EpisodeStage:
         built: The plan and its components.
         runner: The script runner of the service check.
         recovery: What decides whether the system has recovered.
-        has_alarm: Returns whether a violation has been found, at which the run must stop.
-
-    Attributes:
-        is_stopped: Set it to begin no further visit.
+        online: Checks the history after each visit, if the workload allows that.
     """
 
     def __init__(
@@ -90,16 +98,17 @@ class EpisodeStage:
         built: BuiltPlan,
         runner: ScriptRunner,
         recovery: RecoveryChecks,
-        has_alarm: Callable[[], bool],
+        online: OnlineChecks | None,
     ) -> None:
-        self.is_stopped = False
         self._built = built
         self._runner = runner
         self._recovery = recovery
-        self._has_alarm = has_alarm
+        self._online = online
+        self._has_crash = False
         self._has_reached_event_limit = False
         self._gate = WorkloadGate()
         self._observer = ServiceObserver(recovery.report)
+        short_wait = built.plan.short_waits.failover
         self._pacer = EpisodePacer(
             built.plan,
             built.system,
@@ -111,6 +120,8 @@ class EpisodeStage:
                 recovery.report.homes,
                 is_flexible=built.workload.supports_pinned_clients,
             ),
+            has_missed_failover=short_wait is not None,
+            longest_failover=(short_wait or 0) // 2,  # The pacer waits twice as long.
         )
 
     def hurry(self, ops: gen.Generator) -> gen.Generator:
@@ -122,6 +133,19 @@ class EpisodeStage:
         control = EventTap(self._runner.run(self._run_visits()), self._record_event)
         return GatedWorkload(control, workload, self._gate)
 
+    def report_crash(self) -> None:
+        """Note that a node has failed, so that the current visit has failed too."""
+        self._has_crash = True
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a visit has had a violation, which the plan wants to be the last visit."""
+        has_violation = self._has_crash or self._has_alarm()
+        return has_violation and self._built.plan.stops_after_failed_visit
+
+    def _has_alarm(self) -> bool:
+        return self._online is not None and self._online.alarm is not None
+
     def _record_event(self, event: Op) -> None:
         self._observer.record(event)
         self._recovery.watcher.record(event)
@@ -129,7 +153,8 @@ class EpisodeStage:
             self._has_reached_event_limit = True
 
     def _is_over(self) -> bool:
-        return self._has_reached_event_limit or self._has_alarm()
+        must_stop = self._built.plan.stops_at_violation and self._has_alarm()
+        return self._has_reached_event_limit or must_stop
 
     def _run_visits(self) -> Script[None]:
         plan = self._built.plan
@@ -137,27 +162,47 @@ class EpisodeStage:
         start = self._runner.now
         for number, visit in enumerate(cycle(visits), 1):
             elapsed = self._runner.now - start
-            if self._is_over() or self.is_stopped:
+            if self._is_over() or self.has_failed:
                 return
             if number > len(visits) and elapsed >= plan.time_limit:
                 return
             if plan.episode_deadline is not None and elapsed > plan.episode_deadline:
                 return
-            yield record_struct(
-                EPISODE_START_F, EpisodeStart(visit.name, visit.target_text, number, len(visits))
-            )
+            yield record_struct(EPISODE_START_F, _make_header(visits, number))
             if self._built.workload.rounds:
                 outcome = yield from self._run_round(visit)
             else:
                 outcome = yield from self._run_visit(visit)
+            if not outcome.leaves_damage:
+                outcome = replace(outcome, is_checked=(yield from self._check_history(visit)))
             yield record_struct(EPISODE_END_F, outcome)
             if self._built.workload.rounds and self._built.workload.rounds.is_blocked:
                 return
-            is_settled = outcome.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
-            if outcome.recovery_time is None or not is_settled:
+            if outcome.leaves_damage:
                 return  # Later faults could repair the damage.
             if outcome.skipped_faults and self._lacks_role(visit):
                 return  # The run cannot pass, and each later visit would wait for the role too.
+
+    def _check_history(self, visit: EpisodeVisit) -> Script[bool]:
+        """Have the history checked up to the end of a visit, and return whether it is valid.
+
+        A visit with schedules may be briefer than its check, so the run does not wait for that.
+        """
+        online = self._online
+        if online is None or self._is_over():
+            return False
+        deadline = self._runner.now + (0 if visit.has_schedules else MAX_CHECK_WAIT)
+
+        def await_check() -> Script[None]:
+            while online.is_checking() and self._runner.now < deadline:
+                yield gen.sleep(CHECK_POLL_INTERVAL)
+
+        yield from await_check()
+        request = CheckRequest(is_at_checkpoint=True, is_required=not visit.has_schedules)
+        online.request_check(request)
+        yield from await_check()
+        covers_all = not self._built.workload.needs_final_reads
+        return covers_all and online.verdict is Verdict.VALID
 
     def _lacks_role(self, visit: EpisodeVisit) -> bool:
         """Return whether a visit that the plan demands is to a role that no node has ever had."""
@@ -199,7 +244,14 @@ class EpisodeStage:
             healed_at=result.healed_at,
             recovery_time=recovery_time,
             replicas=replicas,
+            expired_wait=self._find_expired_wait(),
         )
+
+    def _find_expired_wait(self) -> Wait | None:
+        recovery = self._recovery
+        if recovery.check:
+            return recovery.check.expired_wait
+        return Wait.RECOVERY if recovery.report.failure else None
 
     def _continue_until_recovered(self) -> gen.Generator:
         """Keep a workload without a service check running, until each operation works again."""
@@ -208,7 +260,10 @@ class EpisodeStage:
         def wait(ctx: gen.Context) -> gen.GeneratorLike:
             return gen.sleep(POLL_INTERVAL) if watcher.needs_requests(ctx.time) else None
 
-        return gen.time_limit(self._recovery.timeout, wait)
+        timeout = self._recovery.timeout
+        if short_wait := self._built.plan.short_waits.recovery:
+            timeout = short_wait + MIN_RECOVERY_TIME  # A failure must last that long to count.
+        return gen.time_limit(timeout, wait)
 
     def _close_gate(self, ctx: gen.Context) -> None:
         self._gate.is_open = False
@@ -226,6 +281,7 @@ class EpisodeStage:
             yield check.wind_down()
             self._gate.is_listening = False
             check.exempt_nodes = watcher.find_exempt_nodes()
+            check.lost_nodes = watcher.lost_nodes
             yield from check.await_recovery(watcher.starting_nodes, is_brief=True)
             last_failure = check.last_failure
         return None if report.failure else max(0, last_failure - healed_at)
@@ -240,5 +296,16 @@ class EpisodeStage:
         has_exempt_nodes = bool(self._recovery.watcher.find_exempt_nodes())
         if not (can_compare and system.reports_state) or len(system.nodes) < 2 or has_exempt_nodes:
             return ReplicaOutcome.NOT_COMPARED
-        answer = yield from self._runner.ask_driver(CheckReplicasCommand(), *_REPLICA_OUTCOMES)
+        # Unlike at the end of a run, nothing has waited for `recovery_time` yet.
+        plan = self._built.plan
+        command = CheckReplicasCommand(plan.short_waits.replicas or plan.final_read_delay)
+        answer = yield from self._runner.ask_driver(command, *_REPLICA_OUTCOMES)
         return _REPLICA_OUTCOMES[answer.value]
+
+
+def _make_header(visits: Sequence[EpisodeVisit], number: int) -> EpisodeStart:
+    """Return the record of the visit with this number, which exceeds their count if they repeat."""
+    index = (number - 1) % len(visits)
+    visit = visits[index]
+    visits_left = sum(later.name == visit.name for later in visits[index + 1 :])
+    return EpisodeStart(visit.name, visit.target_text, number, len(visits), visits_left)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from itertools import chain, count
 from typing import Any
 
-from weaklink.checker.interface import OnlineChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.build.driver_options import get_max_events
 from weaklink.harness.build.episode_stage import MAX_PENDING_READS, EpisodeStage, RecoveryChecks
+from weaklink.harness.build.online_checks import OnlineChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.build.state_rounds import repeat_rounds
 from weaklink.harness.clients.read_ops import is_read
@@ -90,11 +90,11 @@ class GeneratorBuilder:
     With episodes, an `EpisodeStage` takes the place of the workload and the healing.
     A plan that lists its operations has no baseline, no wait and no service check.
 
-    If the `online` checker finds a violation, the run ends after the healing. With `max_events`,
-    reaching that limit counts as reaching the time limit.
+    With `stop_on`, a violation that the `online` checks find ends the run after the healing. With
+    `max_events`, reaching that limit counts as reaching the time limit.
     """
 
-    def __init__(self, built: BuiltPlan, online: OnlineChecker | None) -> None:
+    def __init__(self, built: BuiltPlan, online: OnlineChecks | None) -> None:
         plan = built.plan
         self._built = built
         self._plan = plan
@@ -145,15 +145,20 @@ class GeneratorBuilder:
         baseline = EventTap(self._runner.run(self._run_baseline(check)), self._track_leader)
         return AfterBaseline(baseline, lambda: self._report.baseline_failure is None, run)
 
-    def stop_episodes(self) -> None:
-        """Let the current episode, if any, be the last."""
+    def report_crash(self) -> None:
+        """Tell the episodes, if there are any, that a node has failed."""
         if self._episode_stage:
-            self._episode_stage.is_stopped = True
+            self._episode_stage.report_crash()
+
+    @property
+    def _has_failed_visit(self) -> bool:
+        """Whether the run is certain to fail, and its last visit has had the service check."""
+        return self._episode_stage is not None and self._episode_stage.has_failed
 
     def _build_episodes(self, ops: gen.Generator, check: ServiceCheck | None) -> gen.Generator:
         """Return the workload with its episodes, each of which ends with its own healing."""
         recovery = RecoveryChecks(self._report, check, self._watcher, self._timeout)
-        stage = EpisodeStage(self._built, self._runner, recovery, self._has_alarm)
+        stage = EpisodeStage(self._built, self._runner, recovery, self._online)
         self._episode_stage = stage
         workload = self._route_requests(self._pin_clients(gen.clients(stage.hurry(ops))))
         return stage.build(back_off(OUTAGE_GAP, workload) if self._runs_processes else workload)
@@ -230,30 +235,43 @@ class GeneratorBuilder:
         started = runner.now
         deadline = started + self._timeout
         exempt_nodes = self._watcher.find_exempt_nodes()
-        if check and not report.failure:  # Otherwise it has failed after an episode.
+        needs_service_check = not (report.failure or self._has_failed_visit)
+        if check and needs_service_check:
             check.exempt_nodes = exempt_nodes
+            check.lost_nodes = self._watcher.lost_nodes
             yield self._mark(RunStage.SERVICE_CHECK)
             yield check.wind_down()
             yield from check.await_recovery(self._watcher.starting_nodes)
         elif not check:
             report.failure = self._watcher.find_failure()
 
-        if final_reads is not None:
+        if final_reads is not None and not self._repeats_outage():
             yield gen.sleep(self._choose_final_read_delay(check, started))
             yield from self._run_final_reads(gen.clients(final_reads))
-        if check and check.overwrites_values and not report.failure:
+        needs_service_check &= not report.failure
+        if check and check.overwrites_values and needs_service_check:
             yield from runner.ask_driver(CompareReplicasCommand(), REPLICAS_COMPARED)
             yield self._mark(RunStage.SERVICE_CHECK)
             yield from check.write_used_keys()
 
         # A node's health check may depend on a peer that is exempt.
         has_health_checks = self._runs_processes and self._is_users_program() and not exempt_nodes
-        if report.rule is not RecoveryRule.NONE and has_health_checks and not report.failure:
+        needs_service_check &= not report.failure
+        if report.rule is not RecoveryRule.NONE and has_health_checks and needs_service_check:
             report.failure = yield from await_health(runner, deadline)
         if suspects := self._list_suspects().difference(exempt_nodes):
             yield tell_driver(DumpStacksCommand(tuple(sorted(suspects))))
         if report.rule is not RecoveryRule.NONE or report.declared_refusals:
             yield self._record_report()
+
+    def _repeats_outage(self) -> bool:
+        """Return whether no node serves, as on an earlier cluster, so reads would only wait."""
+        failure = self._report.failure
+        if failure is None or failure.is_partial or failure.serves_other_keys:
+            return False
+        short_waits = self._plan.short_waits
+        is_known = bool(short_waits.recovery or short_waits.restart)
+        return is_known and failure.symptom is not ServiceSymptom.NO_EFFECT
 
     def _list_suspects(self) -> set[NodeId]:
         """Return the nodes whose stacks may explain why a request was not served."""
@@ -273,6 +291,11 @@ class GeneratorBuilder:
         needs none if its checkers do not depend on final reads.
         """
         plan = self._plan
+        workload = self._built.workload
+        if plan.has_episodes and self._report.failure and workload.supports_op_list:
+            return 0  # The service check has waited, and no checker needs a system at rest.
+        if self._has_failed_visit and not (self._report.failure or workload.needs_final_reads):
+            return 0
         if not plan.has_episodes or plan.recovery_time is not None:
             return plan.final_read_delay
         if check is None or self._report.failure:
@@ -338,6 +361,7 @@ class GeneratorBuilder:
             first_retry_delay=FIRST_RETRY_DELAY if self._runs_processes else RETRY_DELAY,
             timeout=self._timeout,
             start_timeout=START_TIMEOUT if may_load_data else 0,
+            short_waits=self._plan.short_waits.by_wait,
         )
         return ServiceCheck(self._runner, sequence, settings, self._report)
 
@@ -410,7 +434,9 @@ class GeneratorBuilder:
         return self._stop_on_alarm(until_event_limit(stage) if self._max_events else stage)
 
     def _stop_on_alarm(self, stage: gen.Generator) -> gen.Generator:
-        return stage if self._online is None else gen.stoppable(self._has_alarm, stage)
+        if self._online is None or not self._plan.stops_at_violation:
+            return stage
+        return gen.stoppable(self._has_alarm, stage)
 
     def _has_alarm(self) -> bool:
         return self._online is not None and self._online.alarm is not None

@@ -21,7 +21,7 @@ _CHECK_TIME_PER_EVENT = 50 * US
 
 
 class FinishedRun(Struct, frozen=True):
-    """A test that the driver has finished. `alarm` is set if the online checker stopped it."""
+    """A test that the driver has finished. `alarm` is set if `stop_on` stopped it."""
 
     plan: Plan
     test: build.RunnableTest

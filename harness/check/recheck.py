@@ -45,6 +45,7 @@ from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import collect_evidence
 from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.outcomes import (
     COMPLETENESS_CHECK,
     EVIDENCE_CHECK,
@@ -82,6 +83,7 @@ class _SavedFacts(Struct, frozen=True):
     cell: Mapping[str, str] = {}
     accepted_reason: str = ""
     build: ProgramBuild = ProgramBuild()
+    episode_table: EpisodeTable = EpisodeTable()
 
 
 def recheck_run(run_dir: Path, *, accept_gaps: Sequence[str] = ()) -> CheckedRun:
@@ -224,6 +226,7 @@ def _restore_run(run_dir: Path, run: StoredRun) -> CheckedRun:
         cell=saved.cell,
         accepted_reason=saved.accepted_reason,
         build=saved.build,
+        episode_table=saved.episode_table,
     )
 
 

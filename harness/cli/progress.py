@@ -48,7 +48,12 @@ class RunProgress:
     """The operation counts and active faults of a run, computed from its growing history."""
 
     def __init__(self) -> None:
+        self._start_over(())
+
+    def _start_over(self, ops: Sequence[Op]) -> None:
+        """Follow another history, as when a test goes on with a fresh cluster."""
         self.counts = {OK: 0, FAIL: 0, INFO: 0}
+        self._first_op = ops[0] if ops else None
         self._next_index = 0
         self._workload_start: Nanos = 0
         self._stage: str = RunStage.WORKLOAD
@@ -59,6 +64,8 @@ class RunProgress:
 
     def update(self, ops: Sequence[Op]) -> None:
         """Update the operation counts and active faults from the history recorded so far."""
+        if ops and ops[0] is not self._first_op:
+            self._start_over(ops)
         for op in ops[self._next_index :]:
             if op.process == "nemesis":
                 self._track_fault(op)
@@ -70,7 +77,7 @@ class RunProgress:
                     self._workload_start = op.time
             elif op.f in (EPISODE_START_F, EPISODE_END_F) and not op.is_client:
                 self._track_episode(op)
-        self._next_index = len(ops)
+        self._next_index = max(self._next_index, len(ops))
 
     def _track_episode(self, op: Op) -> None:
         self._is_in_episode = op.f == EPISODE_START_F
@@ -195,6 +202,12 @@ class RunProgressLines:
     def __exit__(self, *_: object) -> None:
         return None
 
+    @contextmanager
+    def make_room(self) -> Iterator[None]:
+        """Let the block print. Its output replaces a progress line as a sign of life."""
+        yield
+        self._timer = LineTimer()
+
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
         """Print a progress line for the run, at most once every LINE_INTERVAL_S seconds."""
         if not self._timer.restart_if_due():
@@ -223,6 +236,15 @@ class RunProgressBar:
 
     def __exit__(self, *_: object) -> None:
         self._display.stop()
+
+    @contextmanager
+    def make_room(self) -> Iterator[None]:
+        """Remove the bar while the block prints."""
+        self._display.stop()
+        try:
+            yield
+        finally:
+            self._display.start()
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
         """Redraw the progress bar with the run's operation counts, faults and remaining time."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from enum import Enum, auto
 from pathlib import Path
 from textwrap import wrap
 
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict, format_log_excerpts
 from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.analysis.antithesis_assertions import (
     AssertionCoverage,
     find_uncovered_assertions,
@@ -37,6 +39,12 @@ from weaklink.harness.machine.installer.spec import format_packages
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan, format_hosts
 from weaklink.harness.report.text.coverage_table import format_coverage
+from weaklink.harness.report.text.episode_table import (
+    describe_episodes,
+    describe_finding,
+    describe_totals,
+    format_table,
+)
 from weaklink.harness.report.text.evidence import describe_evidence, describe_gap_counts
 from weaklink.harness.report.text.performance import (
     describe_long_startup,
@@ -51,6 +59,7 @@ from weaklink.harness.report.text.warnings import (
     is_unknown_from_early_stop,
     order_failures_first,
 )
+from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.error_findings import find_crash_cause
 from weaklink.harness.results.headlines import append_cause, capitalize_sentence
 from weaklink.harness.results.outcomes import EVIDENCE_CHECK, CheckOutcome, select_new_failures
@@ -78,7 +87,20 @@ _ROWS_OF_NO_RESULT = (*_ROWS_OF_VIOLATION, "operations", "coverage", "excluded",
 _ROWS_OF_PASS = (*_ROWS_OF_NO_RESULT, "properties", "checks", "recovery", "outage")
 
 
-def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str, str] = {}) -> str:
+class Printed(Enum):
+    """The part of a summary that was printed while the test ran."""
+
+    NOTHING = auto()
+    STATUS_LINE = auto()
+    TABLE = auto()
+
+
+def format_run_summary(
+    outcome: RunResult,
+    plan: Plan,
+    extra_fields: Mapping[str, str] = {},
+    printed: Printed = Printed.NOTHING,
+) -> str:
     """Format the summary of a run. It starts with the status and ends with `Reproduce:`.
 
     If a plan runs several times, each passing run without notes or warnings takes only one line.
@@ -87,6 +109,7 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         outcome: The result of the run.
         plan: The plan that was run.
         extra_fields: More lines to print with the run's files, by label.
+        printed: If this is the table of episodes, the summary omits it.
     """
     heading = _format_run_heading(outcome, plan)
     evidence = outcome.evidence
@@ -101,7 +124,17 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         )
         return "  ".join(filter(None, parts))
 
-    body = format_checks(outcome.results, evidence, outcome.nearby_faults)
+    table = outcome.episode_table
+    has_findings = any(finding.verdict == Verdict.INVALID for finding in table.findings)
+    body = []
+    if table.rows and printed is not Printed.TABLE:
+        body += [*format_table(table), ""]
+    if has_findings:
+        body += format_findings(table, outcome.directory.parent if outcome.directory else None)
+    if has_findings and not is_verbose():
+        body += format_rows(_select_caveats(outcome))
+    else:
+        body += format_checks(outcome.results, evidence, outcome.nearby_faults)
     if outcome.error:
         body += _format_error(outcome.error, plan, has_verdicts=bool(outcome.results))
     system = describe_system(plan, outcome.driver)
@@ -114,12 +147,37 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     fields = {
         "Versions": format_packages(outcome.packages),
         **_list_files(outcome.directory),
+        **({"Graph": ""} if has_findings else {}),  # Each finding has its own.
         "Replay": replay,
         **(list_guest_commands(outcome.directory, outcome.reproduce) if is_notable else {}),
         **extra_fields,
         "Reproduce": outcome.reproduce,
     }
-    return format_block(heading, [*body, "", *format_fields(fields)])
+    separator = [""] if body and body[-1] else []
+    return format_block(heading, [*body, *separator, *format_fields(fields)])
+
+
+def format_findings(table: EpisodeTable, runs_dir: Path | None) -> list[str]:
+    """Format a numbered paragraph for each finding of a test, whose runs are in `runs_dir`."""
+    lines = [""]
+    for number, finding in enumerate(table.findings, 1):
+        graph = ""
+        if runs_dir and finding.graph:
+            graph = str(runs_dir / finding.run / finding.graph)
+        fields = {"Seen in": describe_episodes(finding), "Graph": graph, "Again": finding.command}
+        details = [*finding.details, *wrap(finding.remedy, TEXT_WIDTH), *format_fields(fields)]
+        lines.append(f"{number}. {capitalize_sentence(describe_finding(finding))}")
+        lines += [f"   {line}" for line in details]
+        lines.append("")
+    return lines
+
+
+def _select_caveats(outcome: RunResult) -> dict[str, list[str]]:
+    """Return what a test with findings did not cover. Its table says where its main run ended."""
+    evidence = outcome.evidence
+    gaps = tuple(gap for gap in evidence.gaps if gap.code == GapCode.EPISODE_UNAVAILABLE)
+    rows = describe_evidence(replace(evidence, gaps=gaps), brief=True)
+    return {label: rows[label] for label in ("not checked", "excluded") if label in rows}
 
 
 def _format_run_heading(outcome: RunResult, plan: Plan) -> str:
@@ -129,9 +187,12 @@ def _format_run_heading(outcome: RunResult, plan: Plan) -> str:
     if plan.hosts != "local":
         details.append(f"hosts {format_hosts(plan.hosts)}")
     details.append(f"seed {outcome.seed}")
+    table = outcome.episode_table
+    if table.rows:
+        details.append(describe_totals(table))
     if outcome.results:
-        details.append(pluralize(outcome.ops, "operation"))
-    details.append(f"{outcome.duration_s:.1f} s")
+        details.append(pluralize(table.ops or outcome.ops, "operation"))
+    details.append(f"{table.duration_s or outcome.duration_s:.1f} s")
     return format_status_line(outcome.exit_code, outcome.plan, details)
 
 
@@ -197,6 +258,9 @@ def _select_evidence(
     rows = describe_evidence(replace(evidence, gaps=gaps), brief=True)
     labels = _choose_brief_rows(results)
     shows_coverage = is_verbose() or ("coverage" in labels and not nearby_faults)
+    if evidence.coverage.has_episodes and not is_verbose():  # They have a table of their own.
+        shows_coverage = False
+        rows.pop("faults", None)
     if evidence.coverage.rows and shows_coverage:
         rows = _replace_fault_list(rows, format_coverage(evidence.coverage))
     if is_verbose():
@@ -402,18 +466,18 @@ def print_run_summary(
     extra_fields: Mapping[str, str] = {},
     *,
     more_follows: bool = False,
-    has_status_line: bool = False,
+    printed: Printed = Printed.NOTHING,
 ) -> None:
     """Print the summary of a run, unless it passed and -q was given.
 
-    If `more_follows`, a blank line separates a summary of several lines from the next output. If
-    `has_status_line`, the first line has already been printed.
+    If `more_follows`, a blank line separates a summary of several lines from the next output. The
+    part that has been `printed` is omitted.
     """
     if is_quiet() and outcome.exit_code == EXIT_OK:
         return
-    text = format_run_summary(outcome, plan, extra_fields)
+    text = format_run_summary(outcome, plan, extra_fields, printed)
     separator = "\n" if more_follows and "\n" in text else ""
-    if has_status_line:
+    if printed is Printed.STATUS_LINE:
         echo(text.partition("\n")[2] + separator)
     else:
         echo(text + separator, color=STATUS_COLORS[outcome.exit_code])

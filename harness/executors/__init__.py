@@ -1,1 +1,1 @@
-"""Execute runs in other processes, on this machine or on a Dask cluster."""
+"""Execute many runs: those of one test (`series`), and others in process pools or with Dask."""

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.interfaces.driver import StatusCallback
+from weaklink.harness.executors.series import run_test
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.repro_command import format_repro_command
+from weaklink.harness.results.repro_command import format_episode_command, format_repro_command
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.timeout import run_timeout
@@ -33,36 +33,36 @@ def list_runs(built: Sequence[BuiltPlan]) -> list[Plan | BuiltPlan]:
     return runs
 
 
+def make_run_options(
+    plan: Plan, overrides: PlanOverrides, command: str | None = None
+) -> RunOptions:
+    """Return the options with which a run is saved as `overrides` say.
+
+    `command` is the reproduction command to record; None derives it from the plan.
+    """
+    reports_all = plan.test_count == 1 or overrides.plot or overrides.record
+    return RunOptions(
+        results_dir=overrides.results_dir,
+        command=command or format_repro_command(plan, overrides),
+        episode_command="" if command else format_episode_command(plan, overrides),
+        retention=Retention.ALL if reports_all else Retention.HISTORIES,
+        plot=overrides.plot,
+        record=overrides.record,
+        is_single_run=plan.test_count == 1 and not plan.cell,
+        replay_failure=True,
+    )
+
+
 def run_with_overrides(
     overrides: PlanOverrides,
     runnable: Plan | BuiltPlan,
     command: str | None = None,
-    on_status: StatusCallback | None = None,
-    on_verdict: Callable[[RunResult], None] | None = None,
     *,
-    replay_failure: bool = True,
+    fail_fast: bool = False,
 ) -> RunResult:
-    """Run a plan once, and save it as `overrides` say. An error becomes part of the result.
-
-    `command` is the reproduction command to record; None derives it from the plan. `on_status` and
-    `on_verdict` are as in `RunOptions`.
-    """
-    plan = as_plan(runnable)
-    reports_all = plan.test_count == 1 or overrides.plot or overrides.record
-    return run_catching_errors(
-        runnable,
-        RunOptions(
-            results_dir=overrides.results_dir,
-            command=command or format_repro_command(plan, overrides),
-            retention=Retention.ALL if reports_all else Retention.HISTORIES,
-            plot=overrides.plot,
-            record=overrides.record,
-            is_single_run=plan.test_count == 1 and not plan.cell,
-            on_status=on_status,
-            on_verdict=on_verdict,
-            replay_failure=replay_failure,
-        ),
-    )
+    """Test a plan with the options of `make_run_options`. An error becomes part of the result."""
+    options = make_run_options(as_plan(runnable), overrides, command)
+    return run_test(runnable, options, run_catching_errors, fail_fast=fail_fast)
 
 
 def run_in_parallel(
@@ -86,7 +86,7 @@ def run_in_parallel(
     finished: dict[int, RunResult] = {}
     reported = 0
     is_stopping = False
-    execute = partial(run_with_overrides, overrides)
+    execute = partial(run_with_overrides, overrides, fail_fast=fail_fast)
     pending = takewhile(lambda _: not is_stopping, plans)
     try:
         for index, plan, outcome in executor.imap_unordered(execute, pending, jobs, run_timeout):

@@ -95,7 +95,12 @@ class CheckReplicasCommand(Struct, frozen=True, gc=False):
 
     It answers with the "state" observation REPLICAS_SETTLED if they agree. Otherwise their states
     become the final ones, and it answers REPLICAS_DIFFER, or REPLICAS_BEHIND if one still changes.
+
+    Attributes:
+        allowed_lag: For how long they may differ although none changes.
     """
+
+    allowed_lag: Nanos
 
 
 class ReadStatesCommand(Struct, frozen=True, gc=False):
@@ -439,7 +444,7 @@ StatusCallback = Callable[[DriverStatus, Sequence[Op]], None]
 
 
 class DrivenRun(Struct, frozen=True):
-    """The redacted events and result of a run. `alarm` is set if the online checker stopped it."""
+    """The redacted events and result of a run. `alarm` is what its online checks found."""
 
     ops: list[Op]
     result: DriverResult

@@ -42,6 +42,16 @@ class RunStage(StrEnum):
     FINAL_READS = "final-reads"
 
 
+class Wait(StrEnum):
+    """Something that a visit waits for. Each is a key of a plan's `short_waits`."""
+
+    FAILOVER = "failover"
+    RECOVERY = "recovery"
+    RESTART = "restart"
+    EFFECT = "effect"
+    REPLICAS = "replicas"
+
+
 class ServiceStep(Struct, frozen=True):
     """A request that must succeed on a quiet, healthy system.
 

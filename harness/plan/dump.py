@@ -14,6 +14,7 @@ from weaklink.harness.plan.schema import Plan, PlanDocument
 _OMITTED_IF_EMPTY = (
     "excluded_episodes",
     "unavailable_episodes",
+    "short_waits",
     "burst_on_role_change",
     "pinned_clients",
     "route",

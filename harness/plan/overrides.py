@@ -30,6 +30,7 @@ class PlanOverrides(Struct, frozen=True):
     accept_gaps: tuple[str, ...] = ()
     matrix: tuple[str, ...] = ()
     record: bool = False
+    episodes: tuple[str, ...] = ()  # They are selected once `standard` has been expanded.
 
     def to_list(self) -> list[str | FieldOverride]:
         """Return these command-line flags as a list of changes to apply to a plan.

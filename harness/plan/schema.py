@@ -36,6 +36,7 @@ from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.performance import PerformanceLimit
+from weaklink.harness.interfaces.service_check import Wait
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.fuzz_options import MAX_NODES, NO_FUZZ_OPTIONS, FuzzOptions
@@ -313,6 +314,32 @@ class Thresholds(Options, kw_only=False):
 NO_THRESHOLDS = Thresholds(0, 0, 0, all_faults_applied=False)
 
 
+class ShortWaits(Options):
+    """The waits of a test that has failed already, and so cannot pass however long it waits.
+
+    Attributes:
+        failover: For the other nodes to serve during a fault.
+        recovery: For the service check after a visit.
+        restart: For the service check, if a node has not served since its restart.
+        effect: For a write of the service check to show.
+        replicas: For the replicas to agree.
+    """
+
+    failover: PositiveDuration | None = None
+    recovery: PositiveDuration | None = None
+    restart: PositiveDuration | None = None
+    effect: PositiveDuration | None = None
+    replicas: PositiveDuration | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self.by_wait)
+
+    @property
+    def by_wait(self) -> dict[Wait, Nanos]:
+        """The times that are set."""
+        return {wait: time for wait in Wait if (time := getattr(self, wait))}
+
+
 class PinnedClients(Options, kw_only=False):
     """Clients that only use the nodes which faults affect. They are part of `concurrency`.
 
@@ -425,6 +452,8 @@ class PlanDocument(Options, kw_only=False):
         excluded_episodes: The episodes that `standard` leaves out, each with the reason.
         unavailable_episodes: Those that the machine could not run, each with the reason. Weaklink
             writes this key into a saved plan, and each entry is a gap.
+        short_waits: How long to wait for what has already failed on an earlier cluster of the
+            test. Weaklink writes this key into the saved plan of each later cluster.
         nemesis_interval: The mean time between faults that do not set a schedule.
         time_limit: How long the workload runs. Episodes all run once, and then repeat until this
             time has passed.
@@ -452,7 +481,9 @@ class PlanDocument(Options, kw_only=False):
             codes or transaction anomalies means `invalid`, with all of these.
         accept_gaps: The codes of the gaps that do not keep a run or a sweep from passing.
         thresholds: The minimum evidence for a valid verdict.
-        stop_on: Set to `invalid` to stop the run at the first violation.
+        stop_on: With `invalid`, the run stops at the first violation. By default, one with
+            episodes stops after the first visit that has a violation, and the test continues on a
+            fresh cluster. With `never`, all episodes use one cluster for as long as it recovers.
         logs: What nodes must not log.
         service_times: How long a simulated node takes to handle each kind of message.
         driver_options: Options of the driver, such as `latency` or `base_port`.
@@ -470,6 +501,7 @@ class PlanDocument(Options, kw_only=False):
     nemesis: OneOrMany[_FaultSpec] = ()
     excluded_episodes: Mapping[str, str] = {}
     unavailable_episodes: Mapping[str, str] = {}
+    short_waits: ShortWaits = ShortWaits()
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
     wait_until_ready: bool = False
@@ -489,7 +521,7 @@ class PlanDocument(Options, kw_only=False):
     expect: Mapping[str, Verdict | Annotated[tuple[str, ...], Meta(min_length=1)]] = {}
     accept_gaps: OneOrMany[AcceptedGap] = ()
     thresholds: Thresholds = Thresholds()
-    stop_on: Literal["", "invalid"] = ""
+    stop_on: Literal["", "invalid", "never"] = ""
     logs: LogRules = LogRules()
     service_times: ServiceTimes = ServiceTimes()
     driver_options: Mapping[str, Any] = {}
@@ -684,6 +716,16 @@ class Plan(PlanDocument):
         """Whether the plan expects some check to be invalid."""
         others = (Verdict.VALID, Verdict.UNKNOWN)
         return any(expected not in others for expected in self.expect.values())
+
+    @property
+    def stops_at_violation(self) -> bool:
+        """Whether the first violation ends the run at once, without the checks of its end."""
+        return self.stop_on == "invalid"
+
+    @property
+    def stops_after_failed_visit(self) -> bool:
+        """Whether no visit follows one that had a violation, which the plan did not expect."""
+        return self.has_episodes and self.stop_on != "never" and not self.expects_violation
 
     @property
     def expects_findings(self) -> bool:

@@ -18,6 +18,7 @@ from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
@@ -57,6 +58,7 @@ class CheckedRun(Struct, frozen=True):
         cell: The value of each dimension, if the run was part of a matrix.
         accepted_reason: Why the user has accepted the run's failure, or "".
         build: The commit, and the digest of the programs that ran.
+        episode_table: The verdicts of the episodes, and the distinct findings of the test.
     """
 
     directory: Path
@@ -78,6 +80,7 @@ class CheckedRun(Struct, frozen=True):
     cell: Mapping[str, str] = {}
     accepted_reason: str = ""
     build: ProgramBuild = ProgramBuild()
+    episode_table: EpisodeTable = EpisodeTable()
 
     @property
     def exit_code(self) -> int:

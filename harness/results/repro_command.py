@@ -9,6 +9,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import find_variable_names
@@ -42,9 +44,21 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
             argv += ["--set", assignment]
     for code in overrides.accept_gaps:
         argv += ["--accept-gap", code]
+    for episode in overrides.episodes:
+        argv += ["--episode", episode]
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
     return format_env_prefix(plan.shell_variables) + shlex.join(argv)
+
+
+def format_episode_command(plan: Plan, overrides: PlanOverrides) -> str:
+    """Return the command that repeats a finding if `--episode NAME` is appended, or else "".
+
+    A deterministic run needs none, because its replay repeats the finding for certain.
+    """
+    if plan.path is None or plan.driver.is_deterministic:
+        return ""
+    return format_repro_command(plan, replace(overrides, episodes=()))
 
 
 def _list_assignments(plan: Plan, overrides: PlanOverrides) -> list[str]:

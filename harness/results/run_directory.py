@@ -211,10 +211,8 @@ class RunDirectory:
             f"exit code {result.exit_code} after {result.duration_s} s; "
             f"reproduce: {result.reproduce}"
         )
-        results_dir = self.path.parent.parent
         with self._recording_write_errors("latest"):
-            update_symlink(self.path.parent / "latest", self.path.name)
-            update_symlink(results_dir / "latest", f"{self.path.parent.name}/{self.path.name}")
+            link_latest(self.path)
 
     def mark_unredacted(self) -> None:
         """Keep the run's files from being exported or merged, until `redact` has finished.
@@ -300,6 +298,13 @@ def create_run_directory(
             code=ErrorCode.RESULTS_UNWRITABLE,
         ) from None
     return run_dir
+
+
+def link_latest(run_dir: Path) -> None:
+    """Point the links `latest` of a run's plan and of its results directory to the run."""
+    plan_dir = run_dir.parent
+    update_symlink(plan_dir / "latest", run_dir.name)
+    update_symlink(plan_dir.parent / "latest", f"{plan_dir.name}/{run_dir.name}")
 
 
 def save_provisional_results(run_dir: Path, result: RunResult) -> None:

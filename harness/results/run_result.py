@@ -21,11 +21,12 @@ from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.results.circumstances import Circumstances
+from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_evidence import RunEvidence
-from weaklink.nemesis.recorded.episodes import EpisodeTotals
+from weaklink.nemesis.recorded.episodes import EpisodeTotals, RecordedEpisode
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
 
@@ -50,6 +51,7 @@ class RunObservations(Struct, frozen=True, kw_only=True):
         file_kinds: The kinds of file that a live run stored and damaged.
         recovery_times: How long the failovers and restarts of a live run took.
         episodes: How far it got with its episodes.
+        last_visit: The last visit that it began.
         sections: What optional packages have added.
     """
 
@@ -58,6 +60,7 @@ class RunObservations(Struct, frozen=True, kw_only=True):
     file_kinds: FileKinds = FileKinds()
     recovery_times: RecoveryTimes = RecoveryTimes()
     episodes: EpisodeTotals = EpisodeTotals()
+    last_visit: RecordedEpisode | None = None
     sections: tuple[ResultSection, ...] = ()
 
     def find_section(self, section_type: type[SectionT]) -> SectionT | None:
@@ -102,6 +105,8 @@ class RunResult(RunObservations, frozen=True):
         nearby_faults: The lines of a timeline of the main violation and the faults near it.
         build: The commit, and the digest of the programs that ran.
         circumstances: Those of the occurrences of each unexpected violation, by signature.
+        episode_table: The verdicts of the episodes, and the distinct findings. If the test went on
+            with other clusters after this run had failed, it covers their runs too.
     """
 
     plan: str
@@ -133,6 +138,7 @@ class RunResult(RunObservations, frozen=True):
     nearby_faults: tuple[str, ...] = ()
     build: ProgramBuild = ProgramBuild()
     circumstances: Mapping[str, tuple[Circumstances, ...]] = {}
+    episode_table: EpisodeTable = EpisodeTable()
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

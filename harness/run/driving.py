@@ -12,12 +12,12 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.interface import OnlineChecker
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.log import redacting
 from weaklink.harness.build import build
+from weaklink.harness.build.online_checks import OnlineChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.check.finished_run import FinishedRun, has_forbidden_patterns
 from weaklink.harness.clients.padding import strip_padding
@@ -55,13 +55,13 @@ class RunStart(Struct, frozen=True):
 class OpRecorder:
     """A callback that redacts secrets from each operation and records it.
 
-    Operations go to `ops`, and also to the run directory and the online checker if there are any.
+    Operations go to `ops`, and also to the run directory and the online checks if there are any.
     """
 
     def __init__(
         self,
         run_dir: RunDirectory | None,
-        online: OnlineChecker | None,
+        online: OnlineChecks | None,
         secrets: SecretRedactor | None,
     ) -> None:
         self.ops: list[Op] = []
@@ -72,7 +72,7 @@ class OpRecorder:
         self._feed_checker = online.feed if online else None
 
     def __call__(self, op: Op) -> None:
-        """Redact an operation, append it to the history, and pass it to any online checker."""
+        """Redact an operation, append it to the history, and pass it to any online checks."""
         if self._redact:
             self._unredacted.append(op)
             op = self._redact(op)
@@ -142,9 +142,6 @@ def run_and_record(
         if run_dir:
             run_dir.save_partial_history()
         raise
-    finally:
-        if test.online_checker:
-            test.online_checker.close()
 
     driver_result = driven.result
     if test.value_size:
@@ -160,7 +157,8 @@ def run_and_record(
                 infrastructure_errors=(error, *driver_result.node_failures),
                 exits=None,  # They may be due to the disk, so they must not be judged again.
             )
-    run = FinishedRun(plan, test, history, driver_result, driven.alarm, secrets)
+    alarm = driven.alarm if plan.stops_at_violation else None  # Otherwise the run had its ending.
+    run = FinishedRun(plan, test, history, driver_result, alarm, secrets)
     if run_dir and driver_result.exits:
         save_exits(run_dir, driver_result.exits, is_complete=run.is_complete)
     return run
@@ -174,7 +172,7 @@ def drive_and_record(
 ) -> DrivenRun:
     """Run the test's driver in this process, and redact `secrets` from all that it produces."""
     may_have_secrets = secrets or test.capabilities.runs_processes
-    recorder = OpRecorder(run_dir, test.online_checker, secrets if may_have_secrets else None)
+    recorder = OpRecorder(run_dir, test.online_checks, secrets if may_have_secrets else None)
     log = run_dir.log if run_dir else None
     interpreter = test.build_interpreter(recorder, log)
 
@@ -186,6 +184,9 @@ def drive_and_record(
 
     try:
         with ExitStack() as stack:
+            if test.online_checks:
+                stack.callback(test.online_checks.close)
+                test.online_checks.start()
             stack.enter_context(redacting(secrets.redact))
             stack.enter_context(subscribe_to_secrets(add_secret))
             stack.callback(lambda: recorder.redact_again() if secrets else None)
@@ -195,7 +196,7 @@ def drive_and_record(
     finally:
         if run_dir:
             run_dir.redact(secrets)
-    alarm = test.online_checker.alarm if test.online_checker else None
+    alarm = test.online_checks.alarm if test.online_checks else None
     return DrivenRun(recorder.ops, driver_result, alarm)
 
 
@@ -224,6 +225,8 @@ def _drive_test(
         def handle_status(status: DriverStatus) -> None:
             if monitor:
                 monitor.poll(status.now)
+            if status.has_node_failures:
+                test.report_crash()
             # A crash explains failing operations, and aborting the run would hide it.
             if health_check and not status.has_node_failures:
                 health_check.poll(ops, status.now)

@@ -1,6 +1,6 @@
 """The controller inside the guest: drive one plan, and send the history and the files to the host.
 
-It checks nothing, and writes no report, so a change to those parts of Weaklink changes no run.
+It runs only the checks that can end a run early. The host gives the verdicts and the report.
 """
 
 from __future__ import annotations

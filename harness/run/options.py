@@ -9,11 +9,12 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.checker.interface import CheckResult
+from weaklink.checker.interface import CheckResult, ViolationAlarm
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver import DriverConfigHook, StatusCallback
 from weaklink.harness.results.circumstances import Occurrences
+from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeTable
 from weaklink.harness.results.run_result import RunResult
 
 
@@ -67,16 +68,20 @@ class RunOptions(Struct, frozen=True, kw_only=True):
             circumstances is saved, even if the failure is known.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
             report whether the failure reproduced.
-        checks_episodes: Whether a live run is checked after each episode, and begins no other once
-            it has an anomaly.
+        earlier_findings: Those of the test's earlier clusters. A run that only repeats them gets no
+            report.
         is_cancelable: Whether an interrupt discards the run, without a note.
         command: The command that reproduces the run.
+        episode_command: The command that repeats a finding, if `--episode NAME` is appended. With
+            "", a finding has the command that replays its run.
         started: The start time to record, with a time zone. None means now.
         hook: Changes the driver's setup. Checkers do not see it.
         on_status: Called several times a second with the status and all operations so far.
         on_directory: Called with the run's directory as soon as it exists.
         on_verdict: Called as soon as all verdicts are known, with a result that has the final
             exit code but no explanations, signature or notes.
+        on_alarm: Called once, as soon as a check during a live run has found a violation.
+        on_table: Called with the run's table of episodes, before its report is written.
         on_checked: Called with the history and the complete result of each checker.
     """
 
@@ -90,12 +95,15 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     accepted_failures: Mapping[str, str] = {}
     wanted_examples: Mapping[str, Sequence[Occurrences]] = {}
     replay_failure: bool = False
-    checks_episodes: bool = False
+    earlier_findings: Sequence[EpisodeFinding] = ()
     is_cancelable: bool = False
     command: str = ""
+    episode_command: str = ""
     started: datetime | None = None
     hook: DriverConfigHook | None = None
     on_status: StatusCallback | None = None
     on_directory: Callable[[Path], None] | None = None
     on_verdict: Callable[[RunResult], None] | None = None
+    on_alarm: Callable[[ViolationAlarm], None] | None = None
+    on_table: Callable[[EpisodeTable], None] | None = None
     on_checked: Callable[[History, Mapping[str, CheckResult]], None] | None = None

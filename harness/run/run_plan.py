@@ -6,8 +6,8 @@ Every command that runs a plan arrives at `run_plan`, so this is the place to st
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
+from contextlib import ExitStack
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -20,14 +20,13 @@ from weaklink.harness.check.accepted_failures import put_new_finding_first
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.check.stored_files import find_file_kinds
-from weaklink.harness.interfaces.driver import StatusCallback
-from weaklink.harness.interfaces.driver_kind import DriverKind
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverStatus, StatusCallback
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.build_identity import identify_build
 from weaklink.harness.run.driving import RunStart, build_test, enable_capture, run_and_record
-from weaklink.harness.run.episode_checks import EpisodeChecks
 from weaklink.harness.run.failure_replay import replay_failure
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.saving import RunSaver
@@ -46,6 +45,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     start = RunStart(options.started or datetime.now().astimezone(), time.monotonic())
     if isinstance(runnable, Plan) and runnable.has_standard_test:
         runnable = build_plan(runnable)  # The saved plan must list the episodes.
+    if options.accepted_failures:
+        runnable = _continue_past_failures(runnable)
     plan = as_plan(runnable)
     saver = RunSaver(plan, options, start.date)
 
@@ -58,8 +59,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
             test = enable_capture(test, cleanup)
 
         # 2. Drive the system through the workload and the faults, and record the history.
-        with _follow_run(plan, test, options) as on_status:
-            run = run_and_record(plan, test, saver.directory, on_status)
+        run = run_and_record(plan, test, saver.directory, _follow_run(test, options))
 
         # 3. Check the history, and compare the verdicts with what the plan expects.
         driven_s = start.elapsed_s()
@@ -71,7 +71,9 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
                 plan, test.driver_config.system, run.history, saver.directory.path
             )
             result = replace(result, file_kinds=kinds)
-        result = saver.open_after_run(run, result)
+        result = saver.locate_findings(saver.open_after_run(run, result))
+        if options.on_table and result.episode_table:
+            options.on_table(result.episode_table)
 
         # 4. Record the messages. If a simulated run failed, find out whether its seed reproduces
         # the failure. The replay that recorded it has usually shown that.
@@ -90,18 +92,32 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         return saver.finish(run, check_results, result)
 
 
-@contextmanager
-def _follow_run(
-    plan: Plan, test: RunnableTest, options: RunOptions
-) -> Iterator[StatusCallback | None]:
-    """Yield the callback for the run's progress, which may also check each episode."""
-    has_live_episodes = plan.has_episodes and test.driver.kind is DriverKind.LIVE
-    has_checks = bool(test.episode_checkers) and not plan.expects_violation
-    if options.checks_episodes and has_live_episodes and has_checks:
-        with EpisodeChecks(test, options.on_status) as checks:
-            yield checks.update
-    else:
-        yield options.on_status
+def _continue_past_failures(runnable: Plan | BuiltPlan) -> Plan | BuiltPlan:
+    """Return a plan in which an accepted failure cannot keep the later episodes from running."""
+    plan = as_plan(runnable)
+    if plan.stops_at_violation or not plan.stops_after_failed_visit:
+        return runnable
+    return replace(plan, stop_on="never")
+
+
+def _follow_run(test: RunnableTest, options: RunOptions) -> StatusCallback | None:
+    """Return the callback for the run's progress, which also passes on its first violation."""
+    online = test.online_checks
+    on_alarm = options.on_alarm
+    if online is None or on_alarm is None:
+        return options.on_status
+    is_reported = False
+
+    def on_status(status: DriverStatus, ops: Sequence[Op]) -> None:
+        nonlocal is_reported
+        if options.on_status:
+            options.on_status(status, ops)
+        online.is_checking()  # No event may come for a while, as when a node starts slowly.
+        if online.alarm and not is_reported:
+            is_reported = True
+            on_alarm(online.alarm)
+
+    return on_status
 
 
 def _check_history(
@@ -129,5 +145,7 @@ def _check_history(
 
 def _should_replay(plan: Plan, options: RunOptions, result: RunResult) -> bool:
     if not (options.replay_failure and plan.driver.is_simulated):
+        return False
+    if result.episode_table.only_repeats(options.earlier_findings):
         return False
     return result.exit_code == EXIT_FAILED and result.signature not in options.known_failures

@@ -19,6 +19,7 @@ from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.file_ownership import check_report_files
 from weaklink.harness.results.run_directory import (
     RESULTS_FILE,
+    link_latest,
     load_saved_plan,
     require_readable_format,
     serialize_result,
@@ -60,18 +61,28 @@ def revoke_acceptance(result: RunResult) -> RunResult:
     """Return an accepted run as a failure that is not accepted, and update its saved files."""
     checks = {name: replace(check, accepted_reason="") for name, check in result.results.items()}
     revoked = replace(result, results=checks, accepted_reason="")
+    save_revised_result(revoked)
+    return revoked
+
+
+def save_revised_result(result: RunResult, *, is_latest: bool = False) -> None:
+    """Replace the results and the report of a run that has been saved, if it has.
+
+    If the run `is_latest`, the links of that name point to it again.
+    """
     run_dir = result.directory
     if run_dir is None:
-        return revoked
+        return
     try:
-        write_json(run_dir / RESULTS_FILE, serialize_result(revoked))
+        write_json(run_dir / RESULTS_FILE, serialize_result(result))
+        if is_latest:
+            link_latest(run_dir)
         run = recheck_run(run_dir)
         if run.results:  # Otherwise the page needs the user's checkers, and would lose its proof.
             hint = find_recording_hint(run_dir, run.plan, run.system.driver)
             report.write_report(replace(run, command=result.reproduce, recording_hint=hint))
     except Exception as error:  # As with a run's first report, this must not change the verdict.
-        log_warning(f"{run_dir}: its files still call the failure accepted: {error}")
-    return revoked
+        log_warning(f"{run_dir}: its files could not be brought up to date: {error}")
 
 
 def can_add_recording(run_dir: Path) -> bool:

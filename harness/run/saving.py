@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Mapping
 from datetime import datetime
 from functools import partial
@@ -27,7 +28,7 @@ from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.circumstances import is_listed
 from weaklink.harness.results.job_status import stamp_run
 from weaklink.harness.results.node_logs import write_node_logs
-from weaklink.harness.results.repro_command import format_report_command
+from weaklink.harness.results.repro_command import format_replay_command, format_report_command
 from weaklink.harness.results.run_directory import (
     RunDirectory,
     create_run_directory,
@@ -84,6 +85,21 @@ class RunSaver:
             return _with_notes(result, RunNote(NoteCode.RESULTS_NOT_SAVED, message))
         return result
 
+    def locate_findings(self, result: RunResult) -> RunResult:
+        """Return `result` with the run's directory and a command in each finding of its table."""
+        table = result.episode_table
+        if self.directory is None or not table:
+            return result
+        path = self.directory.path
+        findings = []
+        for finding in table.findings:
+            command = format_replay_command(path, self._plan)
+            if prefix := self._options.episode_command:
+                command = f"{prefix} --episode {shlex.quote(finding.episodes[0])}"
+            findings.append(replace(finding, run=path.name, command=command))
+        table = replace(table, findings=tuple(findings), runs=(path.name,))
+        return replace(result, episode_table=table)
+
     def save_provisional(self, result: RunResult) -> None:
         """Save the verdicts before a slow step, which the user may interrupt."""
         if self.directory:
@@ -123,6 +139,8 @@ class RunSaver:
             plot = _should_plot(self._plan, self._options, result)
             report_notes = _render_report(run_dir.path, run, check_results, result, plot=plot)
             result = _with_notes(result, *report_notes)
+        if result.exit_code == EXIT_OK or self._repeats_findings(result):
+            run_dir.delete_node_data()
         return _save_results(run_dir, result)
 
     def _create_directory(self, results_dir: Path) -> RunDirectory:
@@ -141,6 +159,9 @@ class RunSaver:
             is_known = signatures.issubset(self._options.known_failures)
             return is_known and not self._is_wanted_example(result)
         return result.signature in self._options.known_failures
+
+    def _repeats_findings(self, result: RunResult) -> bool:
+        return result.episode_table.only_repeats(self._options.earlier_findings)
 
     def _is_wanted_example(self, result: RunResult) -> bool:
         wanted = self._options.wanted_examples
@@ -174,7 +195,7 @@ class RunSaver:
         if self._options.retention is Retention.ALL:
             return True
         is_notable = result.exit_code != EXIT_OK or result.has_anomaly
-        return is_notable and not self._is_known(result)
+        return is_notable and not (self._is_known(result) or self._repeats_findings(result))
 
 
 def _should_plot(plan: Plan, options: RunOptions, outcome: RunResult) -> bool:
@@ -256,6 +277,7 @@ def _render_report(
             cell=outcome.cell,
             accepted_reason=outcome.accepted_reason,
             build=outcome.build,
+            episode_table=outcome.episode_table,
             recording_hint=find_recording_hint(run_dir, run.plan, run.test.driver.kind),
         )
         plot_command = "" if plot else format_report_command(run_dir)
@@ -271,8 +293,6 @@ def _render_report(
 
 def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     """Save the results, and return `outcome` with a note if any file could not be written."""
-    if outcome.exit_code == EXIT_OK:
-        run_dir.delete_node_data()
     run_dir.save_results(outcome)
     stamp_run(run_dir.path)
     if not run_dir.write_errors:

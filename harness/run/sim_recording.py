@@ -155,11 +155,7 @@ def _prepare_replay(
     """Build a test again. Yield its configuration, its interpreter and its growing history."""
     built = build_plan(run.plan, imports_plugins=imports_plugins)
     test = build_test(built, run.test.driver_config.hook)
-    recorder = OpRecorder(None, test.online_checker, run.secrets or None)
-    try:
-        interpreter = test.build_interpreter(recorder, None)
-        with redacting(run.secrets.redact):
-            yield test.driver_config, interpreter, recorder.ops
-    finally:
-        if test.online_checker:
-            test.online_checker.close()
+    recorder = OpRecorder(None, test.online_checks, run.secrets or None)
+    interpreter = test.build_interpreter(recorder, None)
+    with redacting(run.secrets.redact):
+        yield test.driver_config, interpreter, recorder.ops

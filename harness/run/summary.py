@@ -20,6 +20,7 @@ from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.accepted_failures import format_signature, mark_accepted_checks
 from weaklink.harness.check.check_suite import note_omissions
+from weaklink.harness.check.episode_verdicts import tabulate_run
 from weaklink.harness.check.failure_circumstances import find_circumstances
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_performance import measure_run, warn_about_basis
@@ -96,6 +97,7 @@ def build_run_result(
     }
     evidence = collect_evidence(plan, history, outcomes, node_kinds)
     faults = find_fault_intervals(history)
+    visits = find_episodes(history)
     recovery_times = RecoveryTimes()
     if not plan.driver.is_simulated:
         recovery_times = measure_recovery_times(history, faults)
@@ -115,7 +117,9 @@ def build_run_result(
         stop_reason=run.alarm.description if run.alarm else run.driver_result.stop_reason,
         fault_overlaps=find_overlapping_faults(faults, fault_names),
         recovery_times=recovery_times,
-        episodes=count_episodes(find_episodes(history)),
+        episodes=count_episodes(visits),
+        last_visit=visits[-1] if visits else None,
+        episode_table=tabulate_run(plan, history, check_results, outcomes),
         nearby_faults=describe_faults_near_violation(history, check_results, outcomes),
         circumstances=find_circumstances(plan, history, check_results, outcomes),
         trigger_hits=find_trigger_hits(plan, history, faults, system),
@@ -221,7 +225,7 @@ def _describe_metrics(metrics: Mapping[str, Any], history: History) -> Iterator[
 def _early_stop_note(alarm: ViolationAlarm, results: Mapping[str, CheckResult]) -> RunNote:
     """Return a note that the plan's `stop_on` option ended the run at a detected violation.
 
-    If no final check confirms the violation, the online checker was wrong, and the note asks for a
+    If no final check confirms the violation, the online check was wrong, and the note asks for a
     bug report.
     """
     note = f"stopped by stop_on: {alarm.description}"

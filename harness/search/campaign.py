@@ -728,8 +728,6 @@ def _execute_task(
             accepted_failures=task.accepted_failures,
             wanted_examples=task.wanted_examples,
             replay_failure=task.replays_failure,
-            # An accepted anomaly must not keep the later episodes from ever running.
-            checks_episodes=not task.accepted_failures,
             is_cancelable=task.is_cancelable,
             on_status=EpisodeReporter().update if reports_episodes else None,
         )

@@ -363,7 +363,8 @@ class EpisodePacer:
         """Heal the faults so far, and let the system serve a few updates."""
         self._load.reserve(dict.fromkeys(self._system.nodes, _ALL_BUT_ONE))
         yield from self._heal_all(result)
-        yield from self._await_service(self._service_timeout, quiet_nodes=self._system.nodes)
+        timeout = self._plan.short_waits.restart or self._service_timeout
+        yield from self._await_service(timeout, quiet_nodes=self._system.nodes)
         self._load.reserve(dict.fromkeys(self._system.nodes, _ALL))
 
     def _heal_all(self, result: VisitResult) -> Script[None]:

@@ -12,6 +12,7 @@ from msgspec import Struct, ValidationError, convert
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.interfaces.service_check import Wait
 
 # The `f` of the observations whose values are the structs below.
 EPISODE_START_F = "episode"
@@ -28,12 +29,14 @@ class EpisodeStart(Struct, frozen=True):
         target: The node, role or count that it visits, such as "leader".
         number: Its position in the run, from 1. It exceeds `total` if the episodes repeat.
         total: How many episodes the plan has, counting each visit.
+        visits_left: How many more visits this episode has, before the next one begins.
     """
 
     name: str
     target: str
     number: int
     total: int
+    visits_left: int = 0
 
     @property
     def scenario(self) -> str:
@@ -83,6 +86,8 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
         replicas: Whether the replicas agreed afterward.
         failover_time: The longest wait until the other nodes served, if they ever did.
         missed_effect: What its faults were meant to bring about but did not, as a phrase.
+        expired_wait: What the service check was waiting for when its time ran out, if it did.
+        is_checked: Whether the workload's checks have found the history valid up to here.
     """
 
     nodes: tuple[NodeId, ...]
@@ -93,6 +98,14 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
     replicas: ReplicaOutcome
     failover_time: Nanos | None = None
     missed_effect: str = ""
+    expired_wait: Wait | None = None
+    is_checked: bool = False
+
+    @property
+    def leaves_damage(self) -> bool:
+        """Whether the cluster does not serve, or its replicas differ."""
+        is_settled = self.replicas not in (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND)
+        return self.recovery_time is None or not is_settled
 
 
 class RecordedEpisode(Struct, frozen=True):

@@ -97,7 +97,7 @@ class SimulatorTruth:
         test = assemble_test(plan)
         assert isinstance(test.driver_config.system, StateMachineSystem)
         config = replace(test.driver_config, system=_SpiedSystem(test.driver_config.system, self))
-        recorder = OpRecorder(None, test.online_checker, None)
+        recorder = OpRecorder(None, test.online_checks, None)
         spies: list[tuple[type, str, Callable[..., Any]]] = [
             (simulator.StateMachineSimulator, "_send", self._spy_on_send),
             (simulator.StateMachineSimulator, "deliver", self._spy_on_deliver),
@@ -106,8 +106,8 @@ class SimulatorTruth:
             (SimClientPool, "_create_client", self._spy_on_client),
         ]
         with ExitStack() as stack:
-            if test.online_checker:
-                stack.callback(test.online_checker.close)
+            if test.online_checks:
+                stack.callback(test.online_checks.close)
             for owner, name, spy in spies:
                 method = _make_method(partial(spy, getattr(owner, name)))
                 stack.enter_context(patch.object(owner, name, method))

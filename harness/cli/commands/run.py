@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -14,18 +13,20 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import EXIT_OK, STATUS_LABELS, combine_exit_codes
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.text import join_truncated
 from weaklink.harness.build import plan_loader
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.matrix_summary import print_matrix_summary
-from weaklink.harness.cli.progress import show_activity, show_count_progress, show_run_progress
+from weaklink.harness.cli.progress import show_count_progress, show_run_progress
+from weaklink.harness.cli.run_display import run_with_progress, run_with_table
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.executors.batch import list_runs, run_in_parallel, run_with_overrides
-from weaklink.harness.executors.execution import LOCAL_EXECUTOR, ExecutorConfig
+from weaklink.harness.executors.batch import list_runs, make_run_options, run_in_parallel
+from weaklink.harness.executors.execution import LOCAL_EXECUTOR, ExecutorConfig, run_catching_errors
+from weaklink.harness.executors.series import run_test
 from weaklink.harness.executors.subprocess_run import run_in_user_namespace
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
@@ -36,6 +37,7 @@ from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.repro_command import format_replay_command, format_verify_command
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.series import select_episodes
 
 if TYPE_CHECKING:
     from weaklink.harness.replay.guest_replay import RecordedRun
@@ -56,11 +58,13 @@ def run_plans(
 
     If a plan runs more than once, its passing runs without an anomaly get a report only with
     `--plot`. The cells of a matrix share one summary. If the user interrupts, the completed runs
-    are still reported. With `fail_fast`, no run starts after one that did not pass.
+    are still reported. With `fail_fast`, no run starts after one that did not pass. If there is
+    only one run, `--jobs` spreads its episodes over clusters.
     """
     outcomes: list[RunResult] = []
     not_run: list[Plan] = []
     built = plan_loader.build_plans(names, overrides)
+    built = [select_episodes(entry, overrides.episodes) for entry in built]
     plans = [entry.plan for entry in built]
     runs = list(executor.select_shard(list_runs(built)))
     if not runs:
@@ -92,7 +96,12 @@ def run_plans(
         else:
             for entry in runs:
                 outcome = run_and_print(
-                    entry, overrides, as_json=as_json, more_follows=len(runs) > 1
+                    entry,
+                    overrides,
+                    as_json=as_json,
+                    more_follows=len(runs) > 1,
+                    fail_fast=fail_fast,
+                    jobs=1 if as_plan(entry).cell else executor.jobs or 1,
                 )
                 record_result(outcome, as_plan(entry))
                 if fail_fast and outcome.exit_code != EXIT_OK:
@@ -121,65 +130,33 @@ def run_and_print(
     as_json: bool,
     command: str | None = None,
     more_follows: bool = False,
+    fail_fast: bool = False,
+    jobs: int = 1,
 ) -> RunResult:
-    """Run a plan once and print its outcome. The status line comes as soon as it is known.
+    """Test a plan once and print its outcome. Each verdict comes as soon as it is known.
 
     `command` is the reproduction command to show; None derives it from the plan. If `more_follows`,
-    a blank line separates the summary from the next output.
+    a blank line separates the summary from the next output. `fail_fast` and `jobs` are as in
+    `run_test`.
     """
     plan = as_plan(runnable)
     # A live run may execute in a subprocess, which cannot write to a replaced `sys.stdout`.
     has_summary = not (as_json or plan.cell)
-    prints_status = has_summary and (plan.driver.is_simulated or sys.stdout is sys.__stdout__)
-    outcome, has_status_line = run_in_user_namespace(
-        partial(_run_with_progress, overrides, command, prints_status=prints_status), runnable
-    )
-    if has_status_line and not outcome.error:
-        summary.print_run_summary(outcome, plan, more_follows=more_follows, has_status_line=True)
+    can_print = has_summary and (plan.driver.is_simulated or sys.stdout is sys.__stdout__)
+    options = make_run_options(plan, overrides, command)
+    test = partial(run_test, execute=run_catching_errors, fail_fast=fail_fast, jobs=jobs)
+    if can_print and plan.stops_after_failed_visit and plan.test_count == 1 and not is_quiet():
+        outcome = run_in_user_namespace(partial(run_with_table, test, options), runnable)
+        printed = summary.Printed.TABLE
     else:
-        _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
-    return outcome
-
-
-def _run_with_progress(
-    overrides: PlanOverrides,
-    command: str | None,
-    runnable: Plan | BuiltPlan,
-    *,
-    replay_failure: bool = True,
-    prints_status: bool = False,
-) -> tuple[RunResult, bool]:
-    """Run a plan once while showing a progress line on the terminal.
-
-    `command` is the reproduction command to record; None derives it from the plan. With
-    `prints_status`, the status line replaces the progress line as soon as the verdicts are known.
-
-    Returns:
-        The result, and whether the status line was printed.
-    """
-    plan = as_plan(runnable)
-    has_status_line = False
-
-    def print_status(verdicts: RunResult) -> None:
-        nonlocal has_status_line
-        stack.close()
-        with suppress(OSError):  # The run must still be saved. The summary reports the error.
-            has_status_line = summary.print_run_status(verdicts, plan)
-            stack.enter_context(show_activity("  writing the report ..."))
-
-    details = filter(None, [format_cell(plan.cell_labels), f"seed {plan.seed}"])
-    display = show_run_progress(plan, f"{plan.name} ({', '.join(details)})")
-    with ExitStack() as stack:
-        stack.enter_context(display)
-        outcome = run_with_overrides(
-            overrides,
-            runnable,
-            command,
-            display.update,
-            print_status if prints_status else None,
-            replay_failure=replay_failure,
+        outcome, printed = run_in_user_namespace(
+            partial(run_with_progress, test, options, prints_status=can_print), runnable
         )
-    return outcome, has_status_line
+    if printed is summary.Printed.NOTHING or outcome.error:
+        _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
+    else:
+        summary.print_run_summary(outcome, plan, more_follows=more_follows, printed=printed)
+    return outcome
 
 
 def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follows: bool) -> None:
@@ -196,6 +173,8 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
             outcome.evidence,
             outcome.exit_code,
         )
+        if outcome.episode_table:
+            document["episode_table"] = outcome.episode_table
         if outcome.error:
             document["error"] = asdict(outcome.error)
         if outcome.replay:
@@ -251,8 +230,9 @@ def run_again(replay: ReplaySetup, changed_inputs: str = "") -> int:
     plan = replay.plan
     overrides = replay.overrides
     try:
+        options = replace(make_run_options(plan, overrides, replay.command), replay_failure=False)
         outcome, _ = run_in_user_namespace(
-            partial(_run_with_progress, overrides, replay.command, replay_failure=False), plan
+            partial(run_with_progress, run_catching_errors, options), plan
         )
     except KeyboardInterrupt:
         refresh_index(overrides.results_dir)

@@ -42,6 +42,7 @@ _record_option = click.option(
     "weaklink run demo-craq",
     "weaklink run craq-kill-tail --matrix nodes=3,5,7",
     "weaklink run my-store.yaml --smoke",
+    "weaklink run raft-standard --episode power-failure",
     "weaklink run raft-kv raft-txn --driver sim --test-count 10 --junit-xml results.xml",
     cls=ReportedCommand,
 )
@@ -59,7 +60,14 @@ _record_option = click.option(
 @click.option(
     "--fail-fast",
     is_flag=True,
-    help="Start no more runs after one that does not pass. Those in progress still finish.",
+    help="End a test with episodes at its first failure, and start no more runs after one that "
+    "does not pass. Those in progress still finish.",
+)
+@click.option(
+    "--episode",
+    multiple=True,
+    metavar="NAME",
+    help="Run only this episode, such as `isolate`. Can be repeated.",
 )
 @set_option
 @matrix_option
@@ -90,6 +98,7 @@ def run(
     time_limit: str | None,
     test_count: int | None,
     fail_fast: bool,
+    episode: tuple[str, ...],
     set_: tuple[str, ...],
     matrix: tuple[str, ...],
     accept_gap: tuple[str, ...],
@@ -124,6 +133,7 @@ def run(
         record=record,
         accept_gaps=accept_gap,
         matrix=matrix,
+        episodes=episode,
     )
     if smoke:
         from weaklink.harness.cli.commands.smoke import run_smoke_tests
@@ -132,6 +142,7 @@ def run(
             "--time-limit": time_limit,
             "--test-count": test_count,
             "--fail-fast": fail_fast,
+            "--episode": episode,
             "--shard": shard,
             "--dask-scheduler": dask_scheduler,
             "--plot": plot,

@@ -289,7 +289,7 @@ class LiveRun:
         elif isinstance(command, CompareReplicasCommand):
             self._spawn_injection(self._compare_replicas())
         elif isinstance(command, CheckReplicasCommand):
-            self._spawn_injection(self._check_replicas())
+            self._spawn_injection(self._check_replicas(command.allowed_lag))
         elif isinstance(command, ReadStatesCommand):
             self._spawn_injection(self._read_states())
         elif isinstance(command, CheckHealthCommand):
@@ -321,8 +321,8 @@ class LiveRun:
         await self._cluster.capture_final_states()
         self._on_observation(observation("state", REPLICAS_COMPARED))
 
-    async def _check_replicas(self) -> None:
-        states = await self._cluster.capture_diverged_states()
+    async def _check_replicas(self, allowed_lag: Nanos) -> None:
+        states = await self._cluster.capture_diverged_states(allowed_lag)
         answer = REPLICAS_SETTLED
         if states:
             is_behind = any(state.is_changing for state in states.values())

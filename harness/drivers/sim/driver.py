@@ -390,7 +390,7 @@ class SimRun:
                 self._read_counters(self.time())
                 self._nemesis.submit(command.op)
             elif kind is CheckReplicasCommand:
-                sim.schedule(sim.now, self._check_replicas, self.time())
+                sim.schedule(sim.now, self._check_replicas, self.time(), command.allowed_lag)
             elif kind is ReadStatesCommand:
                 sim.schedule(sim.now, self._read_states)
             elif kind is CompareReplicasCommand and self._final_dumps:
@@ -438,18 +438,18 @@ class SimRun:
         else:
             self._commands.append(None)
 
-    def _check_replicas(self, started: Nanos, _b: None) -> None:
+    def _check_replicas(self, started: Nanos, allowed_lag: Nanos) -> None:
         """Wait until the replicas agree. If they do not, their states are the final ones."""
         delay = _DUMP_RETRY_DELAY
         if not (self._liveness and self._liveness.is_catching_up(started, self.time())):
             if not find_diverged_nodes(self.cluster.node_states(with_logs=False)):
                 return self._answer(REPLICAS_SETTLED)
             waited = self.time() - started
-            if waited > self._config.recovery_time:
+            if waited > allowed_lag:
                 self._final_dumps = self.cluster.node_states()
                 return self._answer(REPLICAS_DIFFER)
             delay += waited // 4  # Taking the states is expensive.
-        return self._sim.schedule(self._sim.now + delay, self._check_replicas, started)
+        return self._sim.schedule(self._sim.now + delay, self._check_replicas, started, allowed_lag)
 
     def _read_states(self, _a: None, _b: None) -> None:
         states = self.cluster.node_states(with_logs=False)

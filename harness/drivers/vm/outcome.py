@@ -48,7 +48,7 @@ class GuestOutcome(Struct, frozen=True):
 
     Attributes:
         result: What the driver returned.
-        alarm: The violation at which the online checker stopped the run, if it did.
+        alarm: The violation that the online checks found, if any.
         error: The exception that ended the run.
         is_user_error: Whether that exception was a UserError.
     """

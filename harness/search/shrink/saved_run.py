@@ -366,7 +366,6 @@ class _ShrinkSession:
             results_dir=self._results_dir,
             command=command,
             accepted_failures=self._trials.accepted_failures,
-            checks_episodes=not self._trials.accepted_failures,
         )
         execute = partial(run_catching_errors, options=options)
         attempts_left = 1 if plan.driver.is_deterministic else CONFIRMATION_RUNS

@@ -190,7 +190,6 @@ class TrialRunner:
                         retention=Retention.NONE,
                         findings_only=True,
                         accepted_failures=self.accepted_failures,
-                        checks_episodes=not self.accepted_failures,
                         on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )

@@ -65,5 +65,5 @@ def test_run_without_violation_continues_to_its_time_limit(tmp_path: Path) -> No
 
 
 def test_stop_on_without_an_online_checker_is_a_plan_error() -> None:
-    with pytest.raises(PlanError, match="stop_on: the workload 'tree' has no check that can"):
-        load_plan(find_bundled_plan("zookeeper-guarantee"), ["stop_on=invalid"])
+    with pytest.raises(PlanError, match="stop_on: the workload 'queue' has no check that can"):
+        load_plan({"system": "raft", "workload": "queue"}, ["name=queue", "stop_on=invalid"])

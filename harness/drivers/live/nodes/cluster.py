@@ -244,11 +244,10 @@ class LiveCluster(ABC):
         if self._captured_states is None:
             self._captured_states = await self._read_settled_states()
 
-    async def capture_diverged_states(self) -> dict[NodeId, NodeState]:
+    async def capture_diverged_states(self, allowed_lag: Nanos) -> dict[NodeId, NodeState]:
         """Wait until the replicas agree. If they do not, return their states, which are final."""
         reported = await self._poll_states(self._nodes)
-        # Unlike at the end of a run, nothing has waited for `recovery_time` yet.
-        states = await self._track_catch_up(reported, self._poll_states, self._config.recovery_time)
+        states = await self._track_catch_up(reported, self._poll_states, allowed_lag)
         if not find_diverged_nodes(states):
             return {}
         self._captured_states = states

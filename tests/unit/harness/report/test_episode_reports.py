@@ -131,8 +131,9 @@ def test_every_report_names_the_episode_of_an_anomaly(
     run = Path("out/latest")
     plot = min((run / "anomalies").glob("*.svg"))
     files = [run / "failure.md", run / "report.html", run / "timeline.svg", plot]
-    for text in (capsys.readouterr().out, *(path.read_text() for path in files)):
-        assert "episode 2 of 2: isolate leader" in text
+    assert "Seen in:   isolate leader" in capsys.readouterr().out
+    for path in files:
+        assert "episode 2 of 2: isolate leader" in path.read_text()
     rows = json.loads((run / "results.json").read_text())["evidence"]["coverage"]["rows"]
     assert [(row["name"], row["failover"]) for row in rows] == [
         ("slow", None),

@@ -1,8 +1,9 @@
-"""The online checker raises an alarm exactly when the history so far is not linearizable."""
+"""The online checks raise an alarm exactly when the history so far is not linearizable."""
 
 from __future__ import annotations
 
 import random
+import signal
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,11 +19,14 @@ from tests.unit.checker.linearizability.test_checker import hard_history
 from weaklink import MODELS, CasRegisterModel, KvModel, LinearizabilityChecker, check
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult, Verdict
-from weaklink.checker.linearizability import online
-from weaklink.checker.linearizability.online import OnlineLinearizabilityChecker
+from weaklink.checker.proof.symptoms import STALE_READ
+from weaklink.checker.run.prefixes import CheckRequest, PrefixChecker
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.build.online_checks import ForkedChecks, InlineChecks
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, INVOKE, Op
 
+AT_CHECKPOINT = CheckRequest(is_at_checkpoint=True, is_required=True)
 STALE_ROWS = [
     *ok_op(0, 1, 0, "write", 1, key=1),
     *ok_op(0, 1, 1, "write", 5, key=2),
@@ -33,16 +37,27 @@ STALE_ROWS = [
 STALE_HISTORY = build_history(STALE_ROWS)
 
 
-@pytest.fixture(autouse=True)
-def check_after_every_completion(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check after every completion, so that the time of the alarm is predictable."""
-    monkeypatch.setattr(online, "MIN_COMPLETIONS_PER_CHECK", 1)
+class CountingChecker:
+    """Finds every history valid, and counts the events that it has read."""
+
+    name = "counting"
+
+    def __init__(self) -> None:
+        self.event_count = 0
+
+    def check(self, history: History, budget: Any) -> CheckResult:
+        self.event_count += len(history.ops)
+        return CheckResult(Verdict.VALID)
 
 
-def feed_history(history: History, model: object) -> OnlineLinearizabilityChecker:
-    """Feed `history` and one later event to a new online checker, and return the checker."""
-    monitor = OnlineLinearizabilityChecker(model)
-    for op in (*history, Op(-1, history.end_time + 1, "nemesis", INFO, "heal")):
+def make_prefix_checker(checker: Any, time_limit: int = 60 * SECOND) -> PrefixChecker:
+    return PrefixChecker({"only": checker}, ["only"], time_limit, checks_reports=False)
+
+
+def feed_history(history: History, model: object) -> InlineChecks:
+    """Feed `history` and one later event to checks that run whenever the time advances."""
+    monitor = InlineChecks(make_prefix_checker(LinearizabilityChecker(model)), interval=1)
+    for op in (*history, Op(len(history), history.end_time + 1, "nemesis", INFO, "heal")):
         monitor.feed(op)
     return monitor
 
@@ -102,15 +117,34 @@ def test_alarm_reports_operation_and_time() -> None:
     monitor = feed_history(STALE_HISTORY, CasRegisterModel())
     assert monitor.alarm is not None
     assert monitor.alarm.time == 5_000_000
-    assert monitor.alarm.description == (
-        "not linearizable since 5 ms: read of key 1 by process 0 returned 1 at 5 ms"
-    )
+    assert monitor.alarm.symptom == STALE_READ
 
 
 @pytest.mark.slow
 def test_hard_key_is_deferred_to_final_check() -> None:
-    monitor = feed_history(hard_history(8), CasRegisterModel())
-    assert monitor.alarm is None and monitor.undecided_count > 0
+    checker = make_prefix_checker(LinearizabilityChecker(CasRegisterModel()), time_limit=MS)
+    checker.extend(hard_history(8))
+    result = checker.check(AT_CHECKPOINT)
+    assert (result.verdict, result.alarm) == (Verdict.UNKNOWN, None)
+
+
+def test_optional_checks_read_each_event_a_bounded_number_of_times() -> None:
+    history = build_history(*(ok_op(2 * i, 2 * i + 1, 0, "read", None) for i in range(1000)))
+    counter = CountingChecker()
+    monitor = InlineChecks(make_prefix_checker(counter), interval=1)
+    for op in history:
+        monitor.feed(op)
+    assert len(history) < counter.event_count < 40 * len(history)
+
+
+def test_checker_that_needs_a_checkpoint_gets_no_other_prefix() -> None:
+    counter = CountingChecker()
+    checker = PrefixChecker({"only": counter}, [], SECOND, checks_reports=False)
+    checker.extend(STALE_HISTORY)
+    checker.check(CheckRequest(is_required=True))
+    assert counter.event_count == 0
+    assert checker.check(AT_CHECKPOINT).verdict == Verdict.VALID
+    assert counter.event_count == len(STALE_HISTORY)
 
 
 def test_append_list_key_is_checked_online() -> None:
@@ -121,21 +155,32 @@ def test_append_list_key_is_checked_online() -> None:
 
 
 @pytest.mark.slow
-def test_subprocess_monitor_raises_alarm_and_exits() -> None:
-    watcher = LinearizabilityChecker(CasRegisterModel()).create_online_checker(in_subprocess=True)
+def test_child_process_raises_alarm_and_exits() -> None:
+    checker = make_prefix_checker(LinearizabilityChecker(CasRegisterModel()))
+    monitor = ForkedChecks(checker, interval=None)
+    monitor.start()
+    pid = monitor._process.pid
     try:
-        for op in build_history(
-            STALE_ROWS, *[ok_op(8 + i, 8.5 + i, 0, "read", 2, key=1) for i in range(9)]
-        ):
-            watcher.feed(op)
-        end = time.monotonic() + 30
-        while watcher.alarm is None and time.monotonic() < end:
+        for op in STALE_HISTORY:
+            monitor.feed(op)
+        monitor.request_check(AT_CHECKPOINT)
+        while monitor.is_checking():
             time.sleep(0.02)
-            watcher.poll_alarm()
-        assert watcher.alarm is not None and watcher.alarm.time >= 5_000_000
+        assert monitor.alarm is not None and monitor.alarm.symptom == STALE_READ
     finally:
-        watcher.close()
-    assert not Path(f"/proc/{watcher.pid}").exists()
+        monitor.close()
+    assert not Path(f"/proc/{pid}").exists()
+
+
+@pytest.mark.slow
+def test_child_process_that_dies_leaves_the_verdict_to_the_final_check() -> None:
+    monitor = ForkedChecks(make_prefix_checker(CountingChecker()), interval=None)
+    monitor.start()
+    monitor._process.send_signal(signal.SIGKILL)
+    monitor._process.wait()
+    monitor.request_check(AT_CHECKPOINT)
+    assert not monitor.is_checking()
+    assert (monitor.verdict, monitor.alarm) == (Verdict.UNKNOWN, None)
 
 
 def test_valid_history_raises_no_alarm() -> None:

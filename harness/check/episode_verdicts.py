@@ -1,0 +1,303 @@
+"""Give each visit of a run its verdicts, from the history and the results of the run's checks.
+
+docs/standard-test.md says what the table's columns mean.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.findings import Finding
+from weaklink.checker.proof.symptoms import NODE_CRASHED, Promise, Symptom, classify_finding
+from weaklink.checker.run.coverage import FAILOVER_REMEDY
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.base.text import strip_control_chars
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import NO_FAULT, Plan
+from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
+from weaklink.harness.results.episode_table import (
+    Disturbance,
+    EpisodeCell,
+    EpisodeFinding,
+    EpisodeRow,
+    EpisodeTable,
+    merge_findings,
+    merge_rows,
+)
+from weaklink.harness.results.headlines import describe_outcome, first_clause
+from weaklink.harness.results.outcomes import (
+    COMPLETENESS_CHECK,
+    END_OF_RUN_CHECKS,
+    FAULTS_CHECK,
+    CheckOutcome,
+    primary_failures,
+)
+from weaklink.harness.results.signature import FailureSignature
+from weaklink.nemesis.catalog import NodeEffect, get_fault_type
+from weaklink.nemesis.episodes.visits import group_episodes
+from weaklink.nemesis.recorded.episodes import (
+    EpisodeEnd,
+    FailoverOutcome,
+    RecordedEpisode,
+    ReplicaOutcome,
+    find_episodes,
+)
+
+NO_FAILOVER = Symptom(Promise.FAILOVER, "no failover")
+MIN_SHOWN_RECOVERY = SECOND  # The service check cannot time a quicker recovery well.
+MAX_DETAIL_LINES = 12  # Enough for the end of a stack trace.
+_OK = EpisodeCell(Verdict.VALID)
+_UNKNOWN = EpisodeCell(Verdict.UNKNOWN)
+# An unknown verdict of these checks says nothing about the clients' answers.
+_RUN_CHECKS = END_OF_RUN_CHECKS | {COMPLETENESS_CHECK, FAULTS_CHECK, "stats"}
+# These checks also fail because a node has crashed.
+_CHECKS_OF_LIVE_NODES = ("availability", "convergence")
+_REPLICA_CELLS = {
+    ReplicaOutcome.EQUAL: _OK,
+    ReplicaOutcome.BEHIND: EpisodeCell(Verdict.UNKNOWN, ("behind",)),
+    ReplicaOutcome.DIFFERENT: _UNKNOWN,  # Until the check `convergence` has judged the difference.
+}
+
+
+class _Violation(NamedTuple):
+    """A finding of an invalid check, with its anomaly if it has one."""
+
+    check: str
+    finding: Finding
+    anomaly: Anomaly | None
+    symptom: Symptom
+
+
+def tabulate_run(
+    plan: Plan,
+    history: History,
+    results: Mapping[str, CheckResult],
+    outcomes: Mapping[str, CheckOutcome],
+) -> EpisodeTable:
+    """Return the table of a run's own visits. Its findings do not say where they are saved."""
+    if not plan.has_episodes:
+        return EpisodeTable()
+    visits = find_episodes(history)
+    has_answers = all(
+        outcome.verdict is not Verdict.UNKNOWN
+        for name, outcome in outcomes.items()
+        if name not in _RUN_CHECKS
+    )
+    rows = [judge_visit(plan, visit, is_checked=has_answers) for visit in visits]
+    findings = []
+    for violation in _list_violations(results, outcomes):
+        outcome = outcomes[violation.check]
+        index = _blame_visit(visits, violation)
+        if index is not None:
+            rows[index] = _mark_violation(rows[index], violation.symptom, outcome)
+        if outcome.exit_code == EXIT_FAILED and not outcome.missing_findings:
+            visit = None if index is None else visits[index]
+            findings.append(_describe_violation(plan, violation, outcome, visit))
+    if outcomes.get("coverage") and outcomes["coverage"].has_code(FindingCode.TOO_FEW_OPERATIONS):
+        findings += list_missing_failovers(plan, visits)
+    return EpisodeTable(
+        merge_rows(rows),
+        merge_findings(findings),
+        _list_unfinished(plan, visits),
+        ops=len(history.calls),
+    )
+
+
+def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False) -> EpisodeRow:
+    """Return the row of a visit, as far as its own record tells, and so without any violation.
+
+    `is_checked` says that the workload's checks have had a verdict on the whole history.
+    """
+    outcome = visit.outcome
+    name = _name_row(plan, visit)
+    answers = _OK if is_checked or (outcome and outcome.is_checked) else _UNKNOWN
+    cells = {Promise.ANSWERS: answers, Promise.WRITES_KEPT: _UNKNOWN}
+    if outcome is None:
+        return EpisodeRow(name, cells, (visit.place,), visit.end - visit.start)
+
+    if outcome.recovery_time is None:
+        cells[Promise.RECOVERY] = _UNKNOWN
+    else:
+        cells[Promise.WRITES_KEPT] = answers
+        if _find_disturbance(plan, visit.header.name) is not Disturbance.NONE:
+            is_slow = outcome.recovery_time >= MIN_SHOWN_RECOVERY
+            time_ns = outcome.recovery_time if is_slow else None
+            cells[Promise.RECOVERY] = EpisodeCell(Verdict.VALID, time_ns=time_ns)
+    if replicas := _REPLICA_CELLS.get(outcome.replicas):
+        cells[Promise.REPLICAS] = replicas
+    if failover := _judge_failover(outcome):
+        cells[Promise.FAILOVER] = failover
+
+    is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
+    remarks = (outcome.missed_effect, "" if is_applied else "a fault was not applied")
+    return EpisodeRow(
+        name,
+        cells,
+        (visit.place,) if visit.place else (),
+        visit.end - visit.start,
+        tuple(filter(None, remarks)),
+        is_applied,
+    )
+
+
+def _judge_failover(outcome: EpisodeEnd) -> EpisodeCell | None:
+    if outcome.failover is FailoverOutcome.SERVED:
+        return EpisodeCell(Verdict.VALID, time_ns=outcome.failover_time)
+    if outcome.failover is FailoverOutcome.UNSERVED:
+        return EpisodeCell(Verdict.UNKNOWN, ("none",))
+    if outcome.failover is FailoverOutcome.ABSENT:
+        return EpisodeCell(Verdict.VALID, ("none",))
+    return None
+
+
+def list_missing_failovers(plan: Plan, visits: Sequence[RecordedEpisode]) -> list[EpisodeFinding]:
+    """Return a finding for each visit in which the other nodes should have served, but did not."""
+    return [
+        EpisodeFinding(
+            NO_FAILOVER,
+            Verdict.UNKNOWN,
+            (_name_row(plan, visit),),
+            _find_disturbance(plan, visit.header.name),
+            "the other nodes served no update",
+            visit.label,
+            check="coverage",
+            remedy=FAILOVER_REMEDY,
+        )
+        for visit in visits
+        if visit.outcome and visit.outcome.failover is FailoverOutcome.UNSERVED
+    ]
+
+
+def _list_violations(
+    results: Mapping[str, CheckResult], outcomes: Mapping[str, CheckOutcome]
+) -> list[_Violation]:
+    """Return the findings of all invalid checks, without the consequences of a crash."""
+    violations: list[_Violation] = []
+    for check in dict.fromkeys((*primary_failures(outcomes), *outcomes)):
+        if outcomes[check].verdict is Verdict.INVALID:
+            violations += _pair_with_anomalies(check, outcomes[check], results[check].anomalies)
+    if any(violation.symptom == NODE_CRASHED for violation in violations):
+        return [each for each in violations if each.check not in _CHECKS_OF_LIVE_NODES]
+    return violations
+
+
+def _pair_with_anomalies(
+    check: str, outcome: CheckOutcome, anomalies: Sequence[Anomaly]
+) -> Iterator[_Violation]:
+    """Yield each anomaly of a check, and then each finding of a kind that has none."""
+    explained = set()
+    for anomaly in anomalies:
+        finding = anomaly.finding or outcome.findings[0]
+        symptom = classify_finding(check, finding)
+        explained.add(symptom)
+        yield _Violation(check, finding, anomaly, symptom)
+    for finding in outcome.findings:
+        if (symptom := classify_finding(check, finding)) not in explained:
+            yield _Violation(check, finding, None, symptom)
+
+
+def _blame_visit(visits: Sequence[RecordedEpisode], violation: _Violation) -> int | None:
+    """Return the index of the visit in which a violation appeared, or None if there is no visit.
+
+    If only the final reads show a loss, the first fault after the write is to blame, unless a
+    check has found the history valid since.
+    """
+    if not visits:
+        return None
+    anomaly = violation.anomaly
+    time = anomaly.window[1] if anomaly else violation.finding.details.get("time_ns")
+    if not isinstance(time, int):
+        return len(visits) - 1
+    last = visits[-1]
+    if anomaly and anomaly.next_fault_time is not None and last.outcome and time > last.end:
+        time = min(time, anomaly.next_fault_time)
+        unchecked = [
+            index
+            for index, visit in enumerate(visits)
+            if visit.end >= time and not (visit.outcome and visit.outcome.is_checked)
+        ]
+        if unchecked:
+            return unchecked[0]
+    begun = [index for index, visit in enumerate(visits) if visit.start <= time]
+    return max(begun, default=0)
+
+
+def _mark_violation(row: EpisodeRow, symptom: Symptom, outcome: CheckOutcome) -> EpisodeRow:
+    verdict = Verdict.INVALID if outcome.exit_code == EXIT_FAILED else Verdict.VALID
+    cell = EpisodeCell(verdict, (symptom.name,))
+    earlier = row.cells.get(symptom.promise)
+    if earlier and earlier.symptoms and earlier.verdict is not Verdict.UNKNOWN:
+        cell = earlier.merge(cell)
+    return replace(row, cells={**row.cells, symptom.promise: cell})
+
+
+def _describe_violation(
+    plan: Plan, violation: _Violation, outcome: CheckOutcome, visit: RecordedEpisode | None
+) -> EpisodeFinding:
+    check, finding, anomaly, symptom = violation
+    episode = visit.header.name if visit else group_episodes(plan.nemesis)[0][0]
+    if anomaly and anomaly.headline:
+        summary = anomaly.headline
+    elif finding == outcome.findings[0]:
+        summary = describe_outcome(check, outcome)
+    else:
+        summary = first_clause(finding.message)
+    details = []
+    if anomaly is None:
+        details = finding.message.strip().splitlines()[1:]
+        details += format_log_excerpts(outcome.log_excerpts, outcome.message)
+    return EpisodeFinding(
+        symptom,
+        Verdict.INVALID,
+        (_name_row(plan, visit) if visit else episode,),
+        _find_disturbance(plan, episode),
+        summary,
+        visit.label if visit else "",
+        check,
+        str(FailureSignature.from_finding(check, Verdict.INVALID, finding)),
+        tuple(map(strip_control_chars, details[-MAX_DETAIL_LINES:])),
+        finding.remedy,
+    )
+
+
+def _is_drawn(plan: Plan) -> bool:
+    """Return whether `fuzz` drew the episodes. Those of one scenario then share a row."""
+    return plan.name.startswith(FUZZ_PLAN_PREFIX) and not plan.thresholds.all_faults_applied
+
+
+def _name_row(plan: Plan, visit: RecordedEpisode) -> str:
+    return visit.header.scenario if _is_drawn(plan) else visit.header.name
+
+
+def _find_disturbance(plan: Plan, episode: str) -> Disturbance:
+    effects = {
+        get_fault_type(fault.name, fault.options).node_effect
+        for fault in plan.nemesis
+        if fault.options.get("episode") == episode and fault.name != NO_FAULT
+    }
+    if not effects:
+        return Disturbance.NONE
+    if effects.isdisjoint({NodeEffect.DOWN, NodeEffect.RESTARTED}):
+        return Disturbance.WITHOUT_CRASH
+    return Disturbance.CRASH
+
+
+def _list_unfinished(plan: Plan, visits: Sequence[RecordedEpisode]) -> tuple[str, ...]:
+    """Return the episodes that have a visit which did not begin. A search has spare ones."""
+    names = [name for name, _ in group_episodes(plan.nemesis)]
+    if _is_drawn(plan):
+        return ()
+    if not visits:
+        return tuple(names)
+    last = visits[-1].header
+    if last.number >= last.total or last.name not in names:
+        return ()
+    position = names.index(last.name)
+    return tuple(names[position if last.visits_left else position + 1 :])

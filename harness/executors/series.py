@@ -1,0 +1,204 @@
+"""Execute a test with episodes as a series of runs, each on a fresh cluster.
+
+A test that passes is one run. Otherwise one run, the main one, stands for the whole series: it has
+the table of all of them, and `latest` points to it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.build.build import build_plan
+from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.executors.execution import as_run_result
+from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import DriverStatus
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.episode_table import EpisodeTable, merge_tables
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.saved_report import save_revised_result
+from weaklink.harness.run.series import (
+    choose_main_run,
+    list_episode_names,
+    plan_next_run,
+    spread_episodes,
+)
+from weaklink.harness.run.table_follower import TableCallback, TableFollower
+from weaklink.harness.run.timeout import run_timeout
+
+RunFunction = Callable[[Plan | BuiltPlan, RunOptions], RunResult]
+
+
+def run_test(
+    runnable: Plan | BuiltPlan,
+    options: RunOptions,
+    execute: RunFunction,
+    *,
+    fail_fast: bool = False,
+    jobs: int = 1,
+) -> RunResult:
+    """Run a plan until each of its episodes has a verdict, and return the result of the main run.
+
+    Args:
+        runnable: The plan. Without episodes, it is run once.
+        options: How to run it. `on_table` receives the table of the whole test, as it grows.
+        execute: Performs one run.
+        fail_fast: Whether to end with the first run.
+        jobs: Over how many clusters at once to spread the episodes.
+    """
+    if not as_plan(runnable).stops_after_failed_visit:
+        return execute(runnable, options)
+    built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
+    started_s = time.monotonic()
+    results: list[RunResult] = []
+    try:
+        if jobs > 1:
+            _run_in_parallel(built, options, execute, results, jobs, fail_fast=fail_fast)
+        else:
+            _run_series(built, options, execute, results, fail_fast=fail_fast)
+    except KeyboardInterrupt:
+        if results:
+            _conclude(built.plan, results, time.monotonic() - started_s)
+        raise
+    return _conclude(built.plan, results, time.monotonic() - started_s)
+
+
+def _run_series(
+    built: BuiltPlan,
+    options: RunOptions,
+    execute: RunFunction,
+    results: list[RunResult],
+    *,
+    fail_fast: bool,
+) -> None:
+    """Run a plan and its continuations, and append each result to `results` as it arrives."""
+    runnable: Plan | BuiltPlan | None = built
+    table = EpisodeTable()
+    while runnable:
+        plan = as_plan(runnable)
+        result = execute(runnable, _follow_run(plan, table, options))
+        table = merge_tables([table, result.episode_table], ())
+        runnable = None if fail_fast else plan_next_run(plan, built.system, result, table)
+
+        unfinished = result.episode_table.unfinished
+        if runnable:
+            unfinished = tuple(list_episode_names(runnable))
+        elif result.error:
+            unfinished = tuple(list_episode_names(plan))
+        table = replace(table, unfinished=unfinished)
+        own_table = replace(result.episode_table, unfinished=unfinished)
+        results.append(replace(result, episode_table=own_table))
+        if options.on_table:
+            options.on_table(table)
+        if options.retention is Retention.ALL:  # Only a new finding needs a report.
+            options = replace(options, retention=Retention.HISTORIES, started=None)
+
+
+def _follow_run(plan: Plan, earlier: EpisodeTable, options: RunOptions) -> RunOptions:
+    """Return the options of one run, whose callbacks publish the table of the whole test."""
+    options = replace(options, earlier_findings=earlier.findings, on_verdict=None)
+    publish = options.on_table
+    if publish is None:
+        return options
+    follower = TableFollower(plan, earlier, publish)
+
+    def on_status(status: DriverStatus, ops: Sequence[Op]) -> None:
+        follower.update(ops)
+        if options.on_status:
+            options.on_status(status, ops)
+
+    def on_table(table: EpisodeTable) -> None:
+        publish(merge_tables([earlier, table], table.unfinished))
+
+    return replace(options, on_status=on_status, on_alarm=follower.report_alarm, on_table=on_table)
+
+
+def _run_in_parallel(
+    built: BuiltPlan,
+    options: RunOptions,
+    execute: RunFunction,
+    results: list[RunResult],
+    jobs: int,
+    *,
+    fail_fast: bool,
+) -> None:
+    """Run a series for each share of the episodes in a worker, and append their results."""
+    from weaklink.harness.executors.process_pool import poll_unordered
+
+    shares = spread_episodes(built.plan, built.system, jobs)
+    tables = [EpisodeTable(unfinished=tuple(list_episode_names(share))) for share in shares]
+    publish: TableCallback = options.on_table or (lambda table: None)
+
+    def on_progress(share: Plan, table: EpisodeTable) -> None:
+        tables[shares.index(share)] = table
+        publish(merge_tables(tables, [name for each in tables for name in each.unfinished]))
+
+    detached = replace(options, on_status=None, on_verdict=None, on_table=None)
+    run_share = partial(_run_share, detached, execute, fail_fast)
+    for item in filter(None, poll_unordered(run_share, shares, jobs, run_timeout, on_progress)):
+        _, share, outcome = item
+        if isinstance(outcome, list):
+            results += outcome
+        else:
+            results.append(as_run_result(outcome, share, options.command))
+        if fail_fast and any(result.exit_code for result in results):
+            return
+
+
+def _run_share(
+    options: RunOptions, execute: RunFunction, fail_fast: bool, plan: Plan
+) -> list[RunResult]:
+    from weaklink.harness.executors.process_pool import send_progress
+
+    results: list[RunResult] = []
+    options = replace(options, on_table=send_progress)
+    _run_series(build_plan(plan), options, execute, results, fail_fast=fail_fast)
+    return results
+
+
+def _conclude(plan: Plan, results: Sequence[RunResult], duration_s: float) -> RunResult:
+    """Return the result of the main run with the table of all runs, and save it that way."""
+    names = list_episode_names(plan)
+    in_order = sorted(results, key=lambda result: _find_position(names, result))
+    main = choose_main_run(in_order)
+    if len(results) == 1 and list_episode_names(plan) == _list_covered(main.episode_table):
+        return main
+
+    tables = [result.episode_table for result in in_order]
+    table = merge_tables(tables, _list_unfinished(names, tables))
+    rows = sorted(table.rows, key=lambda row: names.index(row.name))
+    table = replace(table, rows=tuple(rows), duration_s=round(duration_s, 3))
+    errors = [
+        RunNote(NoteCode.OTHER_RUN_FAILED, f"another cluster had an error: {result.summary}")
+        for result in in_order
+        if result.error and result is not main
+    ]
+    main = replace(main, episode_table=table, notes=(*main.notes, *errors))
+    if not main.error:
+        save_revised_result(main, is_latest=True)
+    return main
+
+
+def _find_position(names: Sequence[str], result: RunResult) -> int:
+    """Return the position of the episode with which a run ended."""
+    last = result.last_visit
+    return names.index(last.header.name) if last and last.header.name in names else 0
+
+
+def _list_covered(table: EpisodeTable) -> list[str]:
+    return list(dict.fromkeys((*(row.name for row in table.rows), *table.unfinished)))
+
+
+def _list_unfinished(names: Sequence[str], tables: Sequence[EpisodeTable]) -> list[str]:
+    """Return the episodes that no run has begun, or that the last run to begin them left open."""
+    is_open = dict.fromkeys(names, True)
+    for table in tables:
+        for row in table.rows:
+            is_open[row.name] = row.name in table.unfinished
+    return [name for name in names if is_open[name]]

@@ -1,0 +1,151 @@
+"""Decide how a test with episodes goes on after a failure: with which visits, and which waits.
+
+A run ends after its first failed visit, so that its history has one problem, and later faults can
+neither repair nor hide it. The test then continues with a new run on a fresh cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from msgspec.structs import replace
+
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.symptoms import Promise
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
+from weaklink.harness.build.build import build_plan
+from weaklink.harness.build.plan_builder import BuiltPlan
+from weaklink.harness.check.episode_verdicts import NO_FAILOVER
+from weaklink.harness.interfaces.service_check import Wait
+from weaklink.harness.interfaces.system import System
+from weaklink.harness.plan.schema import NO_FAULT, Plan, ShortWaits
+from weaklink.harness.results.episode_table import EpisodeTable
+from weaklink.harness.results.run_result import RunResult
+from weaklink.nemesis.episodes.visits import EpisodeVisit, group_episodes, keep_visits, list_visits
+from weaklink.nemesis.recorded.episodes import EpisodeEnd, ReplicaOutcome
+
+MIN_SHORT_WAIT = 2 * SECOND  # It outlasts most elections, and two timeouts of a default client.
+SHORT_WAIT_FACTOR = 2  # A short wait is this multiple of the slowest success in the test so far.
+# Later clusters need not repeat their visits, but one brief visit could not meet the thresholds.
+LATER_TIME_LIMIT = 3 * SECOND
+
+
+def list_episode_names(plan: Plan) -> list[str]:
+    """Return the episodes of a plan whose `standard` has been expanded, in order."""
+    return [name for name, _ in group_episodes(plan.nemesis)]
+
+
+def select_episodes(built: BuiltPlan, names: Collection[str]) -> BuiltPlan:
+    """Return a plan with only the named episodes, as `--episode` asks. No name selects all.
+
+    Raises:
+        UserError: If the plan has no such episode.
+    """
+    if not names:
+        return built
+    plan = built.plan
+    known = list_episode_names(plan)
+    left_out = {**plan.excluded_episodes, **plan.unavailable_episodes}
+    for name in names:
+        if name in known:
+            continue
+        if not known:
+            problem = "has no episodes: give it `nemesis: standard`"
+        elif name in left_out:
+            problem = f"leaves that episode out: {left_out[name]}"
+        else:
+            problem = f"has no such episode: {suggest_spelling(name, known)}"
+        raise UserError(f"--episode {name}: {plan.name} {problem}")
+    selected = _keep_episodes(plan, names)
+    return build_plan(replace(selected, excluded_episodes={}, unavailable_episodes={}))
+
+
+def spread_episodes(plan: Plan, system: System, cluster_count: int) -> list[Plan]:
+    """Divide the episodes among at most this many plans, with about equal numbers of visits."""
+    visit_names = [visit.name for visit in list_visits(plan, system)]
+    names = list_episode_names(plan)
+    shares: list[list[str]] = [[] for _ in range(min(cluster_count, len(names)))]
+    for name in names:
+        lightest = min(shares, key=lambda share: sum(map(visit_names.count, share)))
+        lightest.append(name)
+    time_limit = max(min(plan.time_limit, LATER_TIME_LIMIT), plan.time_limit // len(shares))
+    return [replace(_keep_episodes(plan, share), time_limit=time_limit) for share in shares]
+
+
+def _keep_episodes(plan: Plan, names: Collection[str]) -> Plan:
+    faults = tuple(fault for fault in plan.nemesis if fault.options["episode"] in names)
+    return replace(plan, nemesis=faults)
+
+
+def plan_next_run(
+    plan: Plan, system: System, result: RunResult, earlier: EpisodeTable
+) -> Plan | None:
+    """Return the plan with which a test continues after a run, or None if it ends there.
+
+    Args:
+        plan: The plan of the run.
+        system: Its system.
+        result: Its result.
+        earlier: The table of the test so far, including this run.
+    """
+    last = result.last_visit
+    if last is None or plan.stops_at_violation or not plan.stops_after_failed_visit:
+        return None
+    outcome = last.outcome
+    has_violation = any(each.verdict is Verdict.INVALID for each in result.episode_table.findings)
+    if not (has_violation or (outcome and outcome.leaves_damage)):
+        return None
+    visits = list_visits(plan, system)
+    remaining = visits[last.header.number :]
+    if outcome and outcome.leaves_damage and remaining:
+        failed = visits[last.header.number - 1]
+        if outcome.recovery_time is None and _has_one_client(plan, failed):
+            return None  # The system does not work at all.
+        if _find_expired_wait(outcome) in plan.short_waits.by_wait:
+            # The episode has its verdict, and each further visit would cost a cluster and a wait.
+            remaining = [visit for visit in remaining if visit.name != failed.name]
+    if not remaining:
+        return None
+    return replace(
+        keep_visits(plan, system, remaining),
+        time_limit=min(plan.time_limit, LATER_TIME_LIMIT),
+        short_waits=_shorten_waits(plan.short_waits, outcome, earlier),
+    )
+
+
+def _has_one_client(plan: Plan, visit: EpisodeVisit) -> bool:
+    faults = [plan.nemesis[index] for index in visit.entries]
+    return all(fault.name == NO_FAULT and fault.options.get("concurrency") == 1 for fault in faults)
+
+
+def _find_expired_wait(outcome: EpisodeEnd) -> Wait | None:
+    return Wait.REPLICAS if outcome.replicas is ReplicaOutcome.DIFFERENT else outcome.expired_wait
+
+
+def _shorten_waits(
+    waits: ShortWaits, outcome: EpisodeEnd | None, table: EpisodeTable
+) -> ShortWaits:
+    """Return a short wait for each thing that the test has waited for in vain."""
+    expired = set(waits.by_wait)
+    if outcome and (wait := _find_expired_wait(outcome)):
+        expired.add(wait)
+    # Nodes that do not serve after a restart cannot take over either.
+    if Wait.RESTART in expired or any(each.symptom == NO_FAILOVER for each in table.findings):
+        expired.add(Wait.FAILOVER)
+    return ShortWaits(**{wait.value: _choose_short_wait(wait, table) for wait in expired})
+
+
+def _choose_short_wait(wait: Wait, table: EpisodeTable) -> Nanos:
+    promise = Promise.FAILOVER if wait is Wait.FAILOVER else Promise.RECOVERY
+    times = [row.cells[promise].time_ns or 0 for row in table.rows if promise in row.cells]
+    slowest = max(times, default=0) // MS * MS
+    return max(MIN_SHORT_WAIT, SHORT_WAIT_FACTOR * slowest)
+
+
+def choose_main_run(results: Sequence[RunResult]) -> RunResult:
+    """Return the run that stands for a test: the first that failed, or else the worst."""
+    exit_codes = [result.exit_code for result in results]
+    exit_code = EXIT_FAILED if EXIT_FAILED in exit_codes else combine_exit_codes(exit_codes)
+    return results[exit_codes.index(exit_code)]
