@@ -111,12 +111,13 @@ _CODES_BY_SYMPTOM: dict[Symptom, tuple[str, ...]] = {
         FindingCode.UNREACHABLE_REACHED,
     ),
     Symptom(Promise.ANSWERS, "forbidden log line"): (FindingCode.FORBIDDEN_LOG_LINE,),
+    # The service check reads through one node only, so another may have the write.
+    Symptom(Promise.ANSWERS, "ignored write"): (FindingCode.WRITE_WITHOUT_EFFECT,),
     LOST_WRITES: (
         FindingCode.LOST_WRITE,
         FindingCode.ELEMENT_LOST,
         FindingCode.ACKNOWLEDGED_WRITE_LOST,
         FindingCode.SESSION_WRITE_SKIPPED,
-        FindingCode.WRITE_WITHOUT_EFFECT,
     ),
     Symptom(Promise.REPLICAS, "replicas differ"): (
         FindingCode.REPLICAS_DIVERGED,
@@ -190,7 +191,10 @@ def classify_finding(check: str, finding: Finding) -> Symptom:
     >>> classify_finding("invariants", Finding("election-safety", "")).name
     'election safety'
     """
-    if symptom := _SYMPTOM_BY_CODE.get(str(finding.details.get(CAUSE_FIELD))):
+    cause = str(finding.details.get(CAUSE_FIELD))
+    if cause == FindingCode.LOST_UPDATE:
+        return WRONG_CAS
+    if symptom := _SYMPTOM_BY_CODE.get(cause):
         return symptom
     if check == "fresh-reads":  # It leaves what never appears to `lost-writes`.
         return STALE_READ

@@ -45,6 +45,7 @@ from weaklink.harness.interfaces.driver import (
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.service_check import (
     MAX_CHECKED_KEYS,
+    MIN_LOSS_AGE,
     MIN_RECOVERY_TIME,
     SERVICE_REPORT_F,
     SERVICE_TIMEOUT,
@@ -295,7 +296,7 @@ class GeneratorBuilder:
         if plan.has_episodes and self._report.failure and workload.supports_op_list:
             return 0  # The service check has waited, and no checker needs a system at rest.
         if self._has_failed_visit and not (self._report.failure or workload.needs_final_reads):
-            return 0
+            return MIN_LOSS_AGE  # Sooner, the last writes could not be shown to be lost.
         if not plan.has_episodes or plan.recovery_time is not None:
             return plan.final_read_delay
         if check is None or self._report.failure:

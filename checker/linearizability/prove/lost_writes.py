@@ -19,6 +19,7 @@ An acknowledged write, delete or compare-and-set is *lost* if all of these hold:
 1. Each node that needs a witness has one. A node that is down may still have the write.
 2. Each witness began at least `MIN_LOSS_AGE` after the acknowledgment, and found an older value.
 3. From the first witness on, every operation found an older value, or one that was written later.
+4. None of them found null after a delete of the key had failed, which may have taken effect anyway.
 
 A write that was lost and then overwritten leaves no such evidence. The reads in between look the
 same as if every node had lagged for a while.
@@ -26,7 +27,8 @@ same as if every node had lagged for a while.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable
+from math import inf
 from typing import Any
 
 from msgspec import Struct
@@ -40,10 +42,11 @@ from weaklink.checker.linearizability.prove.register_index import (
 )
 from weaklink.checker.models.base import UNKNOWN
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.values import value_key, values_equal
-from weaklink.harness.interfaces.service_check import MIN_LOSS_AGE, RunStage
+from weaklink.harness.interfaces.service_check import MIN_LOSS_AGE, RunStage, ServiceSymptom
 
 
 class KeyLoss(Struct, frozen=True):
@@ -73,12 +76,18 @@ class LossFinder:
                 self._refusals.discard(place)
             elif self._ledger.is_refusal(request):
                 self._refusals.add(place)
+        self._failed_deletes: dict[Hashable, Nanos] = {}  # The start of the first, by key.
+        for request in self._ledger.requests:
+            if request.call.invoke.f == "delete" and request.call.is_failed:
+                self._failed_deletes.setdefault(value_key(request.key), request.start)
         reads = (request for request in self._ledger.requests if request.call.invoke.f == "read")
         self._nodes = {read.node for read in reads if read.call.is_ok} - {""}
 
     def _list_inspections(self) -> list[LedgerEntry]:
         requests = self._ledger.select(RunStage.SERVICE_CHECK, RunStage.FINAL_READS)
-        if self._ledger.report.failure:  # Nodes that have not recovered may not show all they have.
+        failure = self._ledger.report.failure
+        # Nodes that have not recovered may not show all that they have.
+        if failure and failure.symptom is not ServiceSymptom.NO_EFFECT:
             last_episode = max((request.episode for request in requests), default=0)
             requests = [request for request in requests if request.episode < last_episode]
         return [
@@ -101,8 +110,15 @@ class LossFinder:
             if op.ret < first.call and get_call(history, op.op_id).end_time <= deadline
         ]
         for value, end_rank in _list_values_from(index, witnesses):
+            if value is None and self.follows_failed_delete(witnesses[-1]):
+                return None
             updates = _select_newer(index, updates, value, end_rank)
         return KeyLoss(key, index, tuple(updates), tuple(witnesses)) if updates else None
+
+    def follows_failed_delete(self, op: Operation) -> bool:
+        """Return whether a delete of an operation's key failed, and began before that ended."""
+        call = get_call(self._history, op.op_id)
+        return self._failed_deletes.get(value_key(call.invoke.key), inf) <= call.end_time
 
     def _find_witnesses(self, index: RegisterIndex) -> list[Operation]:
         """Return the witnesses in the order of their calls, or nothing if one is missing."""
@@ -158,49 +174,3 @@ def _select_newer(
 def replaces_value(update: Operation, value: Any) -> bool:
     """Return whether an update is a compare-and-set that expected `value`."""
     return update.f == "cas" and values_equal(update.value[0], value)
-
-
-def may_follow_from_loss(index: RegisterIndex, culprit: Operation) -> bool:
-    """Return whether `culprit` missed some updates, none of which was ever found again.
-
-    A stale read usually misses a value that a later operation finds. If none does, and the run has
-    lost other writes, there is no reason to suppose a second defect.
-    """
-    value = get_found_value(culprit)
-    if value is UNKNOWN or not index.has_source(value, culprit.ret):
-        return False
-    missed = list(_iter_missed_updates(index, culprit, value))
-    return bool(missed) and not any(_is_found_again(index, op, culprit) for op in missed)
-
-
-def _iter_missed_updates(
-    index: RegisterIndex, culprit: Operation, value: Any
-) -> Iterator[Operation]:
-    """Yield the updates whose values the register had between getting `value` and `culprit`."""
-    written_rank = settled_rank = BEFORE_HISTORY
-    if not index.is_initial(value):
-        source = index.list_writers(value)[0]
-        written_rank = source.call
-        settled_rank = min(op.ret for op in (source, *index.list_finders(value)))
-    for update in index.updates:
-        stored = update.written_value
-        if update.ret < written_rank or update.call > culprit.call or values_equal(stored, value):
-            continue
-        signs = [update]
-        if index.has_single_source(stored, culprit.call):
-            signs += index.list_finders(stored)
-        is_newer = replaces_value(update, value)
-        if any(op.ret < culprit.call and (is_newer or op.call > settled_rank) for op in signs):
-            yield update
-
-
-def _is_found_again(index: RegisterIndex, update: Operation, culprit: Operation) -> bool:
-    """Return whether an operation after `culprit` found a value that only `update` explains."""
-    value = update.written_value
-    for op in index.list_finders(value):
-        if op.call < culprit.ret:
-            continue
-        rivals = (writer for writer in index.list_writers(value, op.ret) if writer is not update)
-        if not any(writer.ret > culprit.call for writer in rivals):
-            return True
-    return False

@@ -10,7 +10,7 @@ A finding's detail `caused_by` is the code of a violation from which it may mere
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from itertools import chain, islice, zip_longest
+from itertools import chain, islice, takewhile, zip_longest
 from typing import Any
 
 from msgspec import Struct
@@ -21,14 +21,14 @@ from weaklink.checker.base.violation import put_distinct_first
 from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.portfolio import KeyVerdict, decide_bounded
 from weaklink.checker.linearizability.encode.operations import OperationTable, as_op_table
+from weaklink.checker.linearizability.prove.causes import CauseFinder
 from weaklink.checker.linearizability.prove.claims import RECHECK_SLICES, state_claim
 from weaklink.checker.linearizability.prove.key_violation import KeyViolation
 from weaklink.checker.linearizability.prove.lost_write_proof import explain_losses
-from weaklink.checker.linearizability.prove.lost_writes import LossFinder, may_follow_from_loss
-from weaklink.checker.linearizability.prove.messages.phrases import find_failed_write
+from weaklink.checker.linearizability.prove.lost_writes import LossFinder
 from weaklink.checker.linearizability.prove.provers import ExplainedKey
-from weaklink.checker.linearizability.prove.register_index import RegisterIndex, get_found_value
-from weaklink.checker.models.base import UNKNOWN, Model
+from weaklink.checker.linearizability.prove.register_index import RegisterIndex
+from weaklink.checker.models.base import Model
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
@@ -78,7 +78,9 @@ class ViolationSurvey:
             self._make_suspect(key, KeyViolation(history, model, ops, verdict, budget))
             for key, ops, verdict in invalid_keys
         ]
-        self._loss = self._explain_losses(suspects)
+        self._loss: Anomaly | None = None
+        self._causes: CauseFinder | None = None
+        self._examine_registers(suspects)
         self._explained: list[ExplainedKey] = []
         self._claimed_kinds: set[Hashable] = set()
         for suspect in suspects[:FIRST_EXPLAINED_KEYS]:
@@ -123,24 +125,21 @@ class ViolationSurvey:
         (initial,) = violation.model.initial()
         return _Suspect(key, violation, RegisterIndex(list(violation.ops), initial))
 
-    def _explain_losses(self, suspects: Sequence[_Suspect]) -> Anomaly | None:
+    def _examine_registers(self, suspects: Sequence[_Suspect]) -> None:
         registers = [(suspect.key, suspect.index) for suspect in suspects if suspect.index]
         if not registers:
-            return None
+            return
         finder = LossFinder(self._history)
         losses = [loss for key, index in registers if (loss := finder.find_loss(key, index))]
-        return explain_losses(self._history, losses) if losses else None
+        if losses:
+            self._loss = explain_losses(self._history, losses)
+        indexes = [index for _, index in registers]
+        self._causes = CauseFinder(self._history, indexes, finder, has_loss=bool(losses))
 
     def _find_cause(self, suspect: _Suspect) -> FindingCode | None:
-        """Return what is wrong with the value that a register's culprit found, if not its age."""
-        culprit = suspect.violation.last_op
-        value = get_found_value(culprit)
-        if suspect.index is None or value is UNKNOWN:
+        if self._causes is None or suspect.index is None:
             return None
-        if suspect.index.has_source(value, culprit.ret):
-            is_loss = self._loss is not None and may_follow_from_loss(suspect.index, culprit)
-            return FindingCode.LOST_WRITE if is_loss else None
-        return FindingCode.UNWRITTEN_VALUE
+        return self._causes.find_cause(suspect.violation, suspect.index)
 
     def _iter_hidden_violations(self, suspects: Sequence[_Suspect]) -> Iterator[_Suspect]:
         """Yield the violations that registers still have without the reads that may be stale."""
@@ -164,7 +163,8 @@ class ViolationSurvey:
                 return
 
     def _explain_new_kinds(self, suspects: Iterable[_Suspect]) -> None:
-        with_causes = [(suspect, self._find_cause(suspect)) for suspect in suspects]
+        affordable = takewhile(lambda _: not self._budget.exceeded_limit(), suspects)
+        with_causes = [(suspect, self._find_cause(suspect)) for suspect in affordable]
         groups = group_by(with_causes, lambda pair: _describe_looks(*pair)).values()
         in_turns = filter(None, chain.from_iterable(zip_longest(*groups)))
         proof_count = 0
@@ -182,11 +182,6 @@ class ViolationSurvey:
 
     def _explain(self, suspect: _Suspect, cause: FindingCode | None) -> ExplainedKey:
         explained = ExplainedKey(suspect.key, suspect.violation)
-        if cause is FindingCode.UNWRITTEN_VALUE:
-            culprit = suspect.violation.last_op
-            failed_id, _ = find_failed_write(self._history, culprit.op_id, get_found_value(culprit))
-            if failed_id is not None:
-                cause = FindingCode.FAILED_WRITE_VISIBLE
         finding = explained.finding
         if cause and finding.code != cause:
             finding = replace(finding, details=finding.details | {CAUSE_FIELD: cause.value})

@@ -25,6 +25,8 @@ def _is_older(value: Any, update: Call, calls: Sequence[Call]) -> bool:
     writers = [call for call in updates if _get_stored(call) == value]
     if value is not None and not writers:
         return False
+    if value is None and any(call.is_failed and call.invoke.f == "delete" for call in calls):
+        return False
     finders = [call for call in calls if call.is_ok and _has_found(call, value)]
     if value is None and writers:
         finders = []  # They may have found the initial null.

@@ -219,3 +219,23 @@ def test_failed_write_has_its_symptom_on_a_key_with_deletes() -> None:
     run.update("write", 3, outcome=FAIL)
     run.read(3)
     assert list_symptoms(check(run.finish())) == ["failed write applied"]
+
+
+def test_failed_delete_that_took_effect_is_no_lost_write() -> None:
+    run = write_twice()
+    run.update("delete", outcome=FAIL)
+    run.update("write", 3, key=2, outcome=FAIL)
+    run.rest()
+    run.inspect(None, None)
+    run.inspect(3, 3, key=2)
+    assert list_symptoms(check(run.finish())) == ["failed write applied"]
+
+
+@pytest.mark.parametrize(("value", "symptom"), [(3, "wrong cas"), (1, "stale read")])
+def test_read_that_reveals_a_race_of_updates_is_not_stale(value: int, symptom: str) -> None:
+    run = RunRecorder()
+    run.update("write", 1)
+    for call in [run.begin("write", 2), run.begin("cas", (1, 3))]:
+        run.end(call)
+    run.read(value)
+    assert list_symptoms(check(run.finish())) == [symptom]
