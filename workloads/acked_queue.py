@@ -31,6 +31,7 @@ from weaklink.harness.interfaces.service_check import (
     ServiceSteps,
 )
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.workloads.checkpoint import mark_incomplete
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     NEMESIS_BIT,
@@ -88,11 +89,13 @@ class QueueTraffic:
     Attributes:
         keys: The queues.
         unacknowledged: The values that the queues must still deliver.
+        left_at: When each client that may have held a message vanished.
     """
 
     def __init__(self, options: AckedQueueOptions, rng: Random) -> None:
         self.keys = numbered_keys(options.keys)
         self.unacknowledged: set[Hashable] = set()
+        self.left_at: list[Nanos] = []
         self._options = options
         self._rng = rng
         self._values = count(1)
@@ -134,6 +137,8 @@ class QueueTraffic:
         elif event.f == "enqueue" or (event.f == "ack" and event.type in (OK, INFO)):
             self.unacknowledged.discard(value_key(event.value))
 
+        if event.type == INFO and event.f in ("receive", "reject", "abandon"):
+            self.left_at.append(event.time)
         if event.f == "receive":
             is_holding = event.type == INVOKE or (event.type == OK and event.value is not None)
         else:
@@ -167,15 +172,19 @@ def _list_free_processes(ctx: gen.Context) -> list[ProcessId]:
     return [ctx.processes[bit] for bit in bit_indices(ctx.free & ~NEMESIS_BIT)]
 
 
-class FinalDrain:
+class QueueDrain:
     """Receives and acknowledges the remaining messages, one request at a time.
 
-    The drain ends when the queues are empty. If values are missing, or if the server may have
-    forgotten a confirmed `ack`, they must have stayed empty for the redelivery time.
+    The drain ends when the queues are empty. If values are missing, they must have stayed empty for
+    the redelivery time. The final drain also waits if the server may have forgotten a confirmed
+    `ack`. A checkpoint does not wait for values that vanished clients may have held.
     """
 
-    def __init__(self, traffic: QueueTraffic, options: AckedQueueOptions) -> None:
+    def __init__(
+        self, traffic: QueueTraffic, options: AckedQueueOptions, *, is_final: bool
+    ) -> None:
         self._traffic = traffic
+        self._is_final = is_final
         self._watch_time = options.redelivery_time or DEFAULT_WATCH_TIME
         self._always_watches = options.confirmed_acks and options.redelivery_time is not UNSET
         self._runner = ScriptRunner()
@@ -185,6 +194,13 @@ class FinalDrain:
     def build(self) -> gen.Generator:
         """Return the generator of the drain."""
         return self._runner.run(self._drain())
+
+    def _must_watch(self) -> bool:
+        missing_count = len(self._traffic.unacknowledged)
+        if self._is_final:
+            return missing_count > 0 or self._always_watches
+        since = self._runner.now - self._watch_time
+        return missing_count > sum(time > since for time in self._traffic.left_at)
 
     def _drain(self) -> Script[None]:
         runner = self._runner
@@ -205,11 +221,14 @@ class FinalDrain:
                 continue
             if not is_empty:
                 empty_since = None
-            elif not (self._traffic.unacknowledged or self._always_watches):
+            elif not self._must_watch():
                 return
             elif empty_since is None:
                 empty_since = runner.now
             elif started >= empty_since + self._watch_time:
+                if not self._is_final:
+                    self._traffic.unacknowledged.clear()  # No later drain needs to wait for them.
+                    yield mark_incomplete()
                 return
             yield gen.sleep(POLL_INTERVAL if is_empty else POLL_INTERVAL // 10)
 
@@ -246,11 +265,18 @@ def build_acked_queue_workload(
     checker = AckedQueueChecker(
         options.redelivery_time or None, confirmed_acks=options.confirmed_acks
     )
+
+    def make_checkpoint() -> gen.Generator:
+        return QueueDrain(traffic, options, is_final=False).build()
+
     return Workload(
         name="acked-queue",
         required_operations=frozenset(operations),
         generator=FeedbackGenerator(traffic, gen.to_generator(traffic.next_op)),
-        final_generator=FinalDrain(traffic, options).build(),
+        final_generator=QueueDrain(traffic, options, is_final=True).build(),
+        # Without a redelivery time, no wait can show a loss.
+        checkpoint_reads=make_checkpoint if options.redelivery_time else None,
+        judges_checkpoints=True,
         checkers={"acked-queue": checker},
         wrap_client=ConsumerClient,
         workload_operations=frozenset({"enqueue", "receive", "ack"}),

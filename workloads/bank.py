@@ -221,7 +221,7 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
         generator=generator,
         supports_pinned_clients=True,
         final_generator=retry_final_reads([invoke("read", node=node) for node in nodes]),
-        checkpoint_reads=read_through_each_node([invoke("read")], nodes),
+        checkpoint_reads=lambda: read_through_each_node([invoke("read")], nodes),
         judges_checkpoints=True,
         checkers={"bank": BankChecker(accounts=(), negative=True), **strict},
         emulation_checkers={"bank": BankChecker(0, accounts, negative=True), **strict},

@@ -7,6 +7,7 @@ the system only needs to support list-append transactions.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Any
@@ -30,6 +31,7 @@ from weaklink.harness.interfaces.workload import (
     key_node_pairs,
     numbered_keys,
 )
+from weaklink.workloads.checkpoint import read_through_each_node
 from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
@@ -119,12 +121,14 @@ def _make_ledger_factory(
         final_reads = [
             invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)
         ]
+        checkpoint = partial(read_through_each_node, [invoke("read", key=k) for k in keys], nodes)
         return Workload(
             name=name,
             required_operations=frozenset({"txn"}),
             generator=gen.to_generator(next_op),
             supports_pinned_clients=True,
             final_generator=retry_final_reads(final_reads),
+            checkpoint_reads=checkpoint if read_ratio else None,
             checkers={checker.name: checker},
             supports_op_list=True,
             wrap_client=RecipeClientWrapper(LedgerClient, settings),

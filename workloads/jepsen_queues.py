@@ -174,6 +174,7 @@ def _make_queue_factory(
             supports_pinned_clients=True,
             final_generator=retry_final_reads(drains) if drain_at_end else None,
             checkers={name: checker},
+            judges_checkpoints=not drain_at_end,
             wrap_client=LogBackedQueueClient,
             workload_operations=frozenset({"enqueue", "dequeue"}),
             native_operations=frozenset({"enqueue", "dequeue", "drain"}),

@@ -20,18 +20,21 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.generator.base import fill_in_op
+from weaklink.harness.generator.script import EventTap, Script, ScriptRunner
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, INVOKE, OK, Op, invoke, ok
 from weaklink.harness.history.values import value_key
 from weaklink.harness.interfaces.service_check import (
     MAX_BACKLOG,
+    MIN_RECOVERY_TIME,
     ServiceSequence,
     ServiceStep,
     ServiceSteps,
 )
 from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.workloads.checkpoint import mark_incomplete
 from weaklink.workloads.register import (
     FINAL_READ_ANSWER_TIMEOUT,
     FINAL_READ_RETRY_DELAY,
@@ -145,16 +148,21 @@ class ExpectedMessages:
         if event.type == OK:
             self._stored |= sent | _find_polled_values(event.value)
 
+    def write_off(self, values: set[Hashable]) -> None:
+        """Let no later read wait for some messages."""
+        self._stored -= values
+
 
 class FinalLogReader(Struct, frozen=True):
     """A generator for one thread, which reads all logs from their beginning to their end.
 
     It rewinds by assigning no logs, and then all. A message may only be late, so the polls continue
-    while one is missing, until nothing new has arrived for `FINAL_READ_ANSWER_TIMEOUT`.
+    while one is missing, until nothing new has arrived for `patience`.
     """
 
     keys: list[int]
     expected: ExpectedMessages
+    patience: Nanos = FINAL_READ_ANSWER_TIMEOUT
     completed_assigns: int = 0
     polled: frozenset[Hashable] = frozenset()  # Since the last rewind.
     most_polled: int = 0
@@ -169,7 +177,7 @@ class FinalLogReader(Struct, frozen=True):
         """Emit the next `assign` or `poll`, or end."""
         if self.process is not None:
             return gen.PENDING, self
-        deadline = self.deadline or ctx.time + FINAL_READ_ANSWER_TIMEOUT
+        deadline = self.deadline or ctx.time + self.patience
         if self.is_complete or ctx.time >= deadline:
             return None
         if ctx.time < self.due:
@@ -200,6 +208,37 @@ class FinalLogReader(Struct, frozen=True):
         if len(polled) > self.most_polled:
             return replace(ready, polled=polled, most_polled=len(polled), deadline=None)
         return replace(waiting, polled=polled)
+
+
+class LogCheckpoints:
+    """Reads all logs after each episode, for as long as that works.
+
+    Args:
+        reader: Reads the logs once.
+    """
+
+    def __init__(self, reader: FinalLogReader) -> None:
+        self._reader = reader
+        self._can_poll = True  # The node of the first client may refuse it, which takes long.
+
+    def make(self) -> gen.Generator:
+        """Return the generator of one checkpoint."""
+        return ScriptRunner().run(self._run()) if self._can_poll else gen.NOTHING
+
+    def _run(self) -> Script[None]:
+        expected = self._reader.expected
+        polls: list[set[Hashable]] = []
+
+        def record(event: Op) -> None:
+            expected.on_event(event)
+            if event.f == "poll" and event.type == OK:
+                polls.append(_find_polled_values(event.value))
+
+        yield EventTap(gen.on_threads([0], self._reader), record)
+        self._can_poll = bool(polls)
+        if polls and not polls[-1] and (missing := expected.values.difference(*polls)):
+            expected.write_off(missing)
+            yield mark_incomplete()
 
 
 def _find_polled_values(micro_ops: Any) -> set[Hashable]:
@@ -244,7 +283,11 @@ class KafkaOptions(WorkloadOptions):
 
 
 def build_kafka_workload(
-    options: KafkaOptions, *, nodes: Sequence[NodeId], rng: Random
+    options: KafkaOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
 ) -> Workload:
     """Build a Kafka-style workload, in which clients send messages to logs and poll them."""
     keys = numbered_keys(options.keys)
@@ -258,11 +301,14 @@ def build_kafka_workload(
             poll = yield from send_and_poll(key, source.values, f)
             expected.on_event(poll.last_op)
 
+    patience = recovery_time + FINAL_READ_ANSWER_TIMEOUT
     return Workload(
         name="kafka",
         required_operations=frozenset({"txn"}),
         generator=FeedbackGenerator(expected, per_client),
         final_generator=gen.on_threads([0], FinalLogReader(keys, expected)),
+        checkpoint_reads=LogCheckpoints(FinalLogReader(keys, expected, patience)).make,
+        judges_checkpoints=True,
         checkers={"kafka": KafkaChecker(has_final_read=True)},
         wrap_client=ListBackedKafkaClient,
         workload_operations=operations,

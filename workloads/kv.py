@@ -31,6 +31,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload
+from weaklink.workloads.checkpoint import read_through_each_node, sample_keys
 from weaklink.workloads.keys import REGISTER_WRITES_PER_KEY, KeyPool
 from weaklink.workloads.register import (
     FeedbackGenerator,
@@ -61,7 +62,8 @@ class KvOptions(ReadRoutingOptions):
         kinds: The kinds of value, which are assigned to the keys in turn.
         read_ratio: The fraction of operations that are reads.
         cas_ratio: The fraction of a register's updates that are compare-and-sets.
-        delete_ratio: The fraction of a register's updates that deletes replace.
+        delete_ratio: The fraction of a register's updates that deletes replace. It is 0.2 if your
+            own client defines `delete`, and `cas_ratio` is 0.
         hot_ratio: The fraction of operations that are confined to the hot keys.
         hot_keys: The number of hot keys.
         read_mode: Passed on to the system. Strong reads, the default, are checked for
@@ -209,6 +211,11 @@ def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Rando
     required_ops = frozenset[str]().union(*(OPS_BY_KEY_TYPE[kind] for kind in kinds))
     if options.delete_ratio and REGISTER in kinds:
         required_ops |= {"delete"}
+
+    def make_checkpoint() -> gen.Generator:
+        reads = [invoke("read", key=key) for key in sample_keys(pool, rng)]
+        return read_through_each_node(reads, nodes)
+
     return Workload(
         name="kv",
         keys=options.keys,
@@ -217,6 +224,7 @@ def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Rando
         generator=ops,
         supports_pinned_clients=True,
         final_generator=read_keys_on_each_node(pool, nodes),
+        checkpoint_reads=make_checkpoint if options.read_ratio else None,
         checkers=_select_checkers(options),
         system_options={
             name: value

@@ -112,6 +112,7 @@ def build_lease_lock_workload(
         generator=FeedbackGenerator(source, gen.to_generator(source)),
         final_generator=final_lock_generator(source, keys),
         checkers={"lock": LockRecipeChecker(fenced=False, vocab=LEASE_VOCABULARY)},
+        judges_checkpoints=True,
         wrap_client=RecipeClientWrapper(LeaseLockClient, settings),
         workload_operations=frozenset({"acquire", "write", "release"}),
         # The system chooses the lease, so `recovery_time` must cover it.

@@ -7,11 +7,13 @@ from random import Random
 from typing import Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from weaklink.checker.properties.mutex import MutexChecker
+from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, PositiveDuration
-from weaklink.harness.clients.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.clients.composite_ops import CrashClient, RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, ok
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
@@ -41,7 +43,9 @@ class MutexClient(OpAdapter):
     _token: Any = None
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Run an `acquire`, `work` or `release` operation."""
+        """Run an `acquire`, `work`, `release` or `abandon` operation."""
+        if op.f == "abandon":  # A client that lives on might renew its lease.
+            yield CrashClient()
         if op.f == "work":
             yield RecipeSleep(self.settings.hold_time)
             return ok(op)
@@ -68,7 +72,7 @@ class MutexOptions(WorkloadOptions):
     Attributes:
         keys: The number of locks.
         hold_time: How long a client holds a lock. By default, holds vary: some span a fault, and
-            some outlast the lease.
+            some outlast the lease, which must then expire.
         lease: The time after which a lock expires, or `session` if it is released when its
             holder's connection closes. By default a lock never expires.
         fencing: Whether `acquire` returns a fencing token, which must increase with each holder.
@@ -91,14 +95,18 @@ def build_lock_workload(options: MutexOptions, *, nodes: Sequence[NodeId], rng: 
     settings = MutexSettings(WORK_TIME if options.hold_time is UNSET else options.hold_time)
     checker = MutexChecker(lease, session_bound=is_session_bound, fencing=options.fencing)
     scheduler = HoldScheduler(source, len(nodes), lease, varies_holds=varies_holds)
+    sequence = source.make_service_sequence(0 if is_session_bound else lease)
+    wind_down = gen.phases(scheduler.next_abandon, sequence.wind_down)
     return Workload(
         name="lock",
         required_operations=frozenset({"acquire", "release"}),
         generator=scheduler,
-        final_generator=scheduler.contend_at_end(keys),
+        final_generator=scheduler.make_contention(keys),
+        checkpoint_reads=lambda: scheduler.make_contention(keys),
+        judges_checkpoints=True,
         checkers={"lock": checker},
         wrap_client=RecipeClientWrapper(MutexClient, settings),
         workload_operations=frozenset({"acquire", "release"}),
-        service_sequence=source.make_service_sequence(0 if is_session_bound else lease),
+        service_sequence=replace(sequence, wind_down=wind_down),
         keys=len(keys),
     )

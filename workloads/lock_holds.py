@@ -5,6 +5,9 @@ out by the time that the system serves again. So holders change often, and the o
 when a fault begins keeps it. Clients do not see the nemesis: to them, a fault begins when a node
 that has served them fails a request.
 
+A holder that *overstays* its lease releases the lock only after another client has got it.
+Otherwise it abandons the lock, so that a lease that never expires fails the service check.
+
 A waiting holder has no pending operation, so the workload can stop at any moment.
 """
 
@@ -21,7 +24,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.generator.script import EventTap
-from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, ProcessId
+from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS
 from weaklink.workloads.zookeeper_recipes.critical_section import LockOpGenerator
 
@@ -42,6 +45,7 @@ class _Hold(Struct):
         until: The earliest time of the release.
         is_brief: Whether the client releases the lock as soon as it has done its work.
         is_long: Whether the hold spans a fault, or outlasts the lease.
+        overstays: Whether it outlasts the lease.
         is_superseded: Whether another client has acquired the lock since.
     """
 
@@ -51,7 +55,13 @@ class _Hold(Struct):
     until: Nanos
     is_brief: bool
     is_long: bool = False
+    overstays: bool = False
     is_superseded: bool = False
+
+    @property
+    def awaits_expiry(self) -> bool:
+        """Whether only the end of the lease may free the lock."""
+        return self.overstays and not self.is_superseded
 
 
 class HoldScheduler:
@@ -97,11 +107,26 @@ class HoldScheduler:
                 continue
             thread = 1 << ctx.thread_bit(process)
             contenders &= ~thread
-            if ctx.free & thread and (step != "release" or self._is_due(hold, ctx)):
+            if not ctx.free & thread:
+                continue
+            if hold.awaits_expiry and ctx.time >= hold.until:
+                return self._emit(self._abandon(process), ctx)
+            if step != "release" or self._is_due(hold, ctx):
                 return self._emit(self._cycles.next_op_for(process), ctx)
         if not contenders:
             return gen.Pending(min(self._retry_at.values(), default=ctx.time + BACKOFF)), self
         return self._emit(self._cycles(ctx.restrict(contenders)), ctx)
+
+    def next_abandon(self, ctx: gen.Context) -> Op | None:
+        """Return the `abandon` of a holder that overstays, for a workload that has stopped."""
+        for process, hold in self._holds.items():
+            if hold.awaits_expiry and self._cycles.get_next_step(process):
+                return self._abandon(process)
+        return None
+
+    def _abandon(self, process: ProcessId) -> Op:
+        self._cycles.abandon_cycle(process)
+        return invoke("abandon", process=process, key=self._holds.pop(process).key)
 
     def _emit(self, op: Op | None, ctx: gen.Context) -> gen.GeneratorStep:
         assert op is not None
@@ -122,7 +147,7 @@ class HoldScheduler:
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Follow the holders, and the nodes' answers."""
         self._cycles.on_event(event)
-        if not event.is_client or event.f == "work":
+        if not event.is_client or event.f in ("work", "abandon"):
             return self
         bit = ctx.thread_bit(event.process)
         node = (bit - 1) % self._node_count
@@ -149,7 +174,7 @@ class HoldScheduler:
                 self._release_count += 1
         return self
 
-    def contend_at_end(self, keys: Sequence[Any]) -> gen.Generator:
+    def make_contention(self, keys: Sequence[Any]) -> gen.Generator:
         """Return a generator that asks for each lock through each node, before it releases it.
 
         The service check has one client at a time, so it would pass a lock that excludes nobody.
@@ -204,3 +229,4 @@ class HoldScheduler:
         self._last_overstay = hold.start
         hold.until = hold.start + 2 * lease + SECOND
         hold.is_long = True
+        hold.overstays = True

@@ -8,11 +8,13 @@ the response field that holds the result.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Any, Literal
 
 from msgspec import UNSET, Struct, ValidationError, convert
+from msgspec.structs import replace
 
 from weaklink.checker.interface import Checker
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
@@ -30,16 +32,23 @@ from weaklink.checker.properties.maelstrom import (
 from weaklink.checker.properties.sets import SetFullChecker
 from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.clients.composite_ops import RecipeClient, RecipeCoroutine, RecipeStep, SubOp
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
+from weaklink.harness.interfaces.service_check import (
+    MIN_RECOVERY_TIME,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
+)
 from weaklink.harness.interfaces.state_machine import ClientStateMachine
 from weaklink.harness.interfaces.stdio_node import Topology
 from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads import MAELSTROM_PREFIX
+from weaklink.workloads.catch_up import CatchUp, Contents, LagLimits
+from weaklink.workloads.checkpoint import read_through_each_node, sample_keys
 from weaklink.workloads.kafka import send_and_poll
 from weaklink.workloads.keys import (
     REGISTER_WRITES_PER_KEY,
@@ -49,6 +58,7 @@ from weaklink.workloads.keys import (
     WritesPerKey,
 )
 from weaklink.workloads.level_option import IsolationLevels
+from weaklink.workloads.maelstrom_contents import GrowingSet, PossibleSums
 from weaklink.workloads.register import (
     FeedbackGenerator,
     RegisterOpGenerator as Registers,
@@ -59,8 +69,6 @@ from weaklink.workloads.register import (
 from weaklink.workloads.transactions import AllowedAnomalies, TxnOpGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
 
-FINAL_READ_ATTEMPTS = 5
-FINAL_READ_RETRY_DELAY = 250 * MS
 RECOVERY_TIME = 10 * SECOND
 KEY_DOES_NOT_EXIST = 20
 MAX_FINAL_POLLS = 1_000  # Limits the polls that drain the logs at the end of a run.
@@ -271,13 +279,17 @@ def _build_workload(
     generator: Any,
     checker: Checker,
     op_names: Collection[str],
+    *,
+    is_judged_early: bool = True,
     **overrides: Any,
 ) -> Workload:
     """Build the workload that Maelstrom calls `name`, from its `generator` and main `checker`.
 
     Checks of response format and, if `options` asks for it, availability are added. `op_names` are
     the names of the workload's operations. `overrides` replace default fields of the `Workload`.
+    `is_judged_early` says whether `checker` is sound after an episode.
     """
+    may_fail_at_first = options.availability not in (0, 1, "total")  # Later successes make up.
     checkers: dict[str, Checker] = {checker.name: checker, "answers": WellFormedResponseChecker()}
     if options.availability:
         min_ok_fraction = 1.0 if options.availability == "total" else options.availability
@@ -291,6 +303,7 @@ def _build_workload(
             "checkers": checkers,
             "wrap_client": RecipeClientWrapper(MaelstromWorkloadClient, RPCS_BY_WORKLOAD.get(name)),
             "workload_operations": frozenset(op_names),
+            "judges_checkpoints": is_judged_early and not may_fail_at_first,
             **overrides,
         }
     )
@@ -352,6 +365,9 @@ def build_lin_kv_workload(
         LinearizabilityChecker(CasRegisterModel(), require_unique_values=True),
         {"read", "write"},
         system_options={"timeout": "1s"},
+        checkpoint_reads=lambda: read_through_each_node(
+            [invoke("read", key=key) for key in sample_keys(pool, rng)], nodes
+        ),
         service_sequence=pool.make_service_sequence(registers.check_service, read_key),
     )
 
@@ -361,82 +377,96 @@ def _delay_until_recovered(generator: Any) -> Any:
     return gen.phases(gen.sleep(RECOVERY_TIME), generator)
 
 
+class _Accumulation(Struct, frozen=True):
+    """What a workload adds to, and how.
+
+    Attributes:
+        add_f: The operation that adds a value from `next_value`.
+        contents: Follows what the nodes must show.
+    """
+
+    add_f: str
+    next_value: Callable[[], int]
+    contents: Contents
+    checker: Checker
+
+
 def _build_add_read_workload(
     name: str,
     options: MaelstromWorkloadOptions,
-    checker: Checker,
-    add_f: str,
-    next_value: Callable[[], int],
+    state: _Accumulation,
     nodes: Sequence[NodeId],
     rng: Random,
-    **overrides: Any,
+    recovery_time: Nanos,
 ) -> Workload:
-    """Build the Maelstrom workload `name`, which adds values and reads the accumulated state.
+    """Build the Maelstrom workload `name`, which adds values and reads the accumulated state."""
+    limits = LagLimits(recovery_time + RECOVERY_TIME, extra_time=0)
+    catch_up = CatchUp(state.contents, nodes, limits)
+    read = invoke("read")
 
-    `add_f` names the operation that adds a value from `next_value`. At the end of the run, the
-    workload reads from each of `nodes`. `overrides` replace default fields of the `Workload`.
-    """
+    def add() -> Op:
+        return invoke(state.add_f, state.next_value())
+
+    ops = gen.to_generator(lambda ctx: read if rng.random() < 0.5 else add())
     return _build_workload(
         name,
         options,
-        gen.to_generator(
-            lambda ctx: invoke("read") if rng.random() < 0.5 else invoke(add_f, next_value())
-        ),
-        checker,
-        {add_f, "read"},
-        service_sequence=_make_sequence(lambda: invoke(add_f, next_value()), invoke("read")),
-        final_generator=_delay_until_recovered(
-            gen.retry(
-                [invoke("read", node=n) for n in nodes], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
-            )
-        ),
-        **overrides,
+        FeedbackGenerator(catch_up, ops),
+        state.checker,
+        {state.add_f, "read"},
+        service_sequence=replace(_make_sequence(add, read), on_completion=catch_up.on_event),
+        checkpoint_reads=lambda: catch_up.make_checkpoint([read]),
+        final_generator=_delay_until_recovered(catch_up.make_final_reads(lambda: [read])),
     )
 
 
 def build_broadcast_workload(
-    options: BroadcastOptions, *, nodes: Sequence[NodeId], rng: Random
+    options: BroadcastOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
 ) -> Workload:
     """Build a workload of messages that must reach every node."""
-    next_value = count().__next__
-    system_options = {"topology": options.topology}
-    return _build_add_read_workload(
-        "broadcast",
-        options,
-        BroadcastChecker(),
-        "broadcast",
-        next_value,
-        nodes,
-        rng,
-        system_options=system_options,
-    )
+    state = _Accumulation("broadcast", count().__next__, GrowingSet(), BroadcastChecker())
+    workload = _build_add_read_workload("broadcast", options, state, nodes, rng, recovery_time)
+    return replace(workload, system_options={"topology": options.topology})
 
 
 def build_g_set_workload(
-    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+    options: MaelstromWorkloadOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
 ) -> Workload:
     """Build a grow-only set workload."""
-    return _build_add_read_workload(
-        "g-set", options, SetFullChecker(), "add", count().__next__, nodes, rng
-    )
+    state = _Accumulation("add", count().__next__, GrowingSet(), SetFullChecker())
+    return _build_add_read_workload("g-set", options, state, nodes, rng, recovery_time)
 
 
 def build_g_counter_workload(
-    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+    options: MaelstromWorkloadOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
 ) -> Workload:
     """Build a grow-only counter workload."""
-    return _build_add_read_workload(
-        "g-counter", options, FinalSumChecker(), "add", lambda: rng.randint(0, 4), nodes, rng
-    )
+    state = _Accumulation("add", lambda: rng.randint(0, 4), PossibleSums(), FinalSumChecker())
+    return _build_add_read_workload("g-counter", options, state, nodes, rng, recovery_time)
 
 
 def build_pn_counter_workload(
-    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+    options: MaelstromWorkloadOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
 ) -> Workload:
     """Build a counter workload with both increments and decrements."""
-    return _build_add_read_workload(
-        "pn-counter", options, FinalSumChecker(), "add", lambda: rng.randint(-5, 4), nodes, rng
-    )
+    state = _Accumulation("add", lambda: rng.randint(-5, 4), PossibleSums(), FinalSumChecker())
+    return _build_add_read_workload("pn-counter", options, state, nodes, rng, recovery_time)
 
 
 def _make_txn_factory(name: str, write_f: str) -> Callable[..., Workload]:
@@ -460,6 +490,7 @@ def _make_txn_factory(name: str, write_f: str) -> Callable[..., Workload]:
             source.make_transactions(),
             checker,
             {"txn"},
+            checkpoint_reads=partial(source.make_checkpoint, nodes),
             service_sequence=source.make_service_sequence(),
         )
 
@@ -581,6 +612,7 @@ def build_kafka_workload(
                 10 * SECOND, gen.on_threads([0], gen.each_process([assign_all, final_polls]))
             )
         ),
+        is_judged_early=False,  # An empty poll shows a loss only after the nodes have had time.
         wrap_client=MaelstromKafkaClient,
         service_sequence=ServiceSequence(check_service, lambda: logs),
     )

@@ -1,9 +1,9 @@
-"""Track what the queues of the `queue` workload should hold, and empty them at the end of a run."""
+"""Track what the queues of the `queue` workload should hold, and empty them to find out."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Hashable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -11,11 +11,13 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.generator.base import IgnoresEvents, thread_mask
-from weaklink.harness.generator.script import EventTap
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, invoke
+from weaklink.harness.generator.base import thread_mask
+from weaklink.harness.generator.script import Script, ScriptRunner
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.history.values import value_key
 from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
+from weaklink.workloads.checkpoint import MIN_PAUSE, RenewableKeys
 from weaklink.workloads.register import FINAL_READ_RETRY_DELAY, retry_final_reads
 
 CONSUMERS_PER_NODE = 3
@@ -28,19 +30,26 @@ class QueueLedger:
         awaited: For each queue, the undelivered values whose enqueue succeeded or is pending.
         unknown_dequeues: For each queue, the number of dequeues with an unknown outcome.
         deliveries: How often each value was delivered.
+        last_consumer: The process that got the latest value.
         patience: For how long the drain asks an empty queue for values that it must still have.
+        rested_at: When the plan's `recovery_time` has passed since the last service check. The
+            patience does not begin earlier.
     """
 
-    def __init__(self, keys: Sequence[Any]) -> None:
+    def __init__(self, keys: RenewableKeys, recovery_time: Nanos) -> None:
         self.keys = keys
-        self.awaited: dict[Any, set[Hashable]] = {key: set() for key in keys}
+        self.awaited = defaultdict[Any, set[Hashable]](set)
         self.unknown_dequeues: Counter[Any] = Counter()
         self.deliveries: Counter[Hashable] = Counter()
+        self.last_consumer: ProcessId = 0
         self.patience = MIN_RECOVERY_TIME
+        self.rested_at: Nanos = 0
+        self._recovery_time = recovery_time
+        self._written_off: Counter[Any] = Counter()
 
     def record(self, event: Op) -> None:
         """Process an event of the history."""
-        if not event.is_client or event.key not in self.awaited:
+        if not event.is_client:
             return
         value = value_key(event.value)
         awaited = self.awaited[event.key]
@@ -53,46 +62,37 @@ class QueueLedger:
             self.unknown_dequeues[event.key] += 1
         elif event.type == OK and value is not None:
             self.deliveries[value] += 1
+            self.last_consumer = event.process
             awaited.discard(value)
 
-    def record_delay(self, delay: Nanos) -> None:
-        """Allow for a queue that took this long to offer a value."""
+    def record_check(self, enqueue: Call, dequeue: Call) -> None:
+        """Allow for a queue that took as long to offer a value as it did in the service check."""
+        delay = dequeue.invoke.time - enqueue.end_time
         self.patience = max(self.patience, MIN_RECOVERY_TIME + 2 * delay)
+        self.rested_at = dequeue.end_time + self._recovery_time
+
+    def count_spare_excuses(self, key: Any) -> int:
+        """Return how many more missing values the unknown dequeues of a queue could explain."""
+        return self.unknown_dequeues[key] + self._written_off[key] - len(self.awaited[key])
 
     def expects_more(self, key: Any) -> bool:
         """Return whether more values are missing than unknown outcomes can explain."""
-        return len(self.awaited[key]) > self.unknown_dequeues[key]
+        return self.count_spare_excuses(key) < 0
+
+    def write_off(self, key: Any) -> None:
+        """Let no later drain wait for the values that a queue is missing now."""
+        self._written_off[key] += max(0, -self.count_spare_excuses(key))
 
 
 def drain_queues(
-    ledger: QueueLedger, make_enqueue: Callable[[Any], Op], node_count: int
-) -> gen.Generator:
-    """Return the generator that ends a run: several clients take the backlog, and one the rest.
-
-    First, each queue gets more new values than it had unknown dequeues. The service check takes
-    values from the backlog, so it cannot tell if a recovered queue discards all new ones.
-    """
+    ledger: QueueLedger, keys: Sequence[Any], node_count: int, runner: ScriptRunner
+) -> Script[None]:
+    """Let several clients take each queue's backlog, and then one that was served the rest."""
     consumers = range(CONSUMERS_PER_NODE * node_count)
-    backlogs = [
-        gen.on_threads(consumers, gen.each_thread(TakeBacklog(ledger, key))) for key in ledger.keys
-    ]
-    rest = OnServedClient(DrainQueuesGenerator(ledger, tuple(ledger.keys)))
-    return EventTap(gen.phases(AddNewValues(ledger, make_enqueue), *backlogs, rest), ledger.record)
-
-
-class AddNewValues(IgnoresEvents, frozen=True):
-    """A generator that enqueues one value more than each queue has had unknown dequeues."""
-
-    ledger: QueueLedger
-    make_enqueue: Callable[[Any], Op]
-
-    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """Emit the first enqueue, and continue as a generator of the others."""
-        enqueues = []
-        for key in self.ledger.keys:
-            count = self.ledger.unknown_dequeues[key] + 1
-            enqueues += [self.make_enqueue(key) for _ in range(count)]
-        return gen.sequence(enqueues).op(ctx)
+    for key in keys:
+        yield gen.on_threads(consumers, gen.each_thread(TakeBacklog(ledger, key)))
+    thread = runner.context.thread_bit(ledger.last_consumer) - 1
+    yield OnServedClient(DrainQueuesGenerator(ledger, tuple(keys)), thread)
 
 
 class TakeBacklog(Struct, frozen=True):
@@ -167,9 +167,11 @@ class DrainQueuesGenerator(Struct, frozen=True):
 
     def _handle_empty_queue(self, now: Nanos) -> gen.Generator:
         empty_since = now if self.empty_since is None else self.empty_since
-        if not self.ledger.expects_more(self.keys[0]) or now > empty_since + self.ledger.patience:
+        deadline = max(empty_since, self.ledger.rested_at) + self.ledger.patience
+        if not self.ledger.expects_more(self.keys[0]) or now > deadline:
             return self._skip_queue()
-        again = gen.concat(gen.sleep(FINAL_READ_RETRY_DELAY), self._dequeue())
+        pause = min(max(MIN_PAUSE, now - empty_since), FINAL_READ_RETRY_DELAY)
+        again = gen.concat(gen.sleep(pause), self._dequeue())
         return replace(self, pending=again, empty_since=empty_since)
 
     def _dequeue(self) -> gen.Generator:

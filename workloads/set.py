@@ -5,105 +5,70 @@ It may also remove elements. None is added again, so its last operation decides 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Hashable, Sequence
 from itertools import count
 from random import Random
 from typing import Any
 
-from msgspec import UNSET, Struct, UnsetType
-from msgspec.structs import replace
+from msgspec import UNSET, UnsetType
 
 from weaklink.checker.interface import Checker
 from weaklink.checker.properties.fresh_reads import FreshReadsChecker
+from weaklink.checker.properties.per_key_base import read_elements
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness import generator as gen
-from weaklink.harness.analysis.replica_lag import MAX_CATCH_UP_TIME, SetProgress
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, PositiveDuration, Probability
+from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
-from weaklink.harness.interfaces.driver import REPLICAS_SETTLED
-from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
-from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
-from weaklink.workloads.checkpoint import read_through_each_node
-from weaklink.workloads.register import (
-    FINAL_READ_ATTEMPTS,
-    FINAL_READ_RETRY_DELAY,
-    FeedbackGenerator,
-    retry_final_reads,
+from weaklink.harness.history.op import FAIL, INVOKE, OK, Op, ProcessId, invoke
+from weaklink.harness.interfaces.service_check import (
+    MIN_RECOVERY_TIME,
+    ServiceSequence,
+    ServiceStep,
+    ServiceSteps,
 )
+from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.workloads.catch_up import CatchUp, LagLimits
+from weaklink.workloads.register import FeedbackGenerator
 
 DEFAULT_READ_RATIO = 0.25
 UNCHECKED_READ_RATIO = 0.1  # If reads may be stale, more of them would find nothing more.
 ELEMENTS_READ_PER_OP = 500  # On average. It keeps the size of a history linear in its length.
 
 
-class ReadUntilConverged(Struct, frozen=True):
-    """A generator that repeats the final reads each second, while a replica may be catching up.
+class SetContents:
+    """The elements that each set must have, and must lack. A pending update counts as done."""
 
-    Attributes:
-        started_at: When the first round ended.
-        progress: What the reads have returned, by the key and the node that answered.
-        answered: The keys of `progress` that the current round has updated.
-        have_dumps_settled: Whether the driver has waited for the replicas already. Only then do
-            the reads end early if no set grows, since a replica may synchronize only now and then.
-    """
+    def __init__(self) -> None:
+        self._present = defaultdict[Any, set[Hashable]](set)
+        self._absent = defaultdict[Any, set[Hashable]](set)
 
-    reads: tuple[Op, ...]
-    current_round: gen.Generator
-    started_at: Nanos | None = None
-    progress: Mapping[tuple[Any, Any], SetProgress] = {}
-    answered: frozenset[tuple[Any, Any]] = frozenset()
-    have_dumps_settled: bool = False
+    def on_event(self, event: Op) -> None:
+        """Expect the effect of an update from its invocation on, unless it does not succeed."""
+        if event.type == OK or event.f not in ("add", "remove"):
+            return
+        present = self._present[event.key]
+        absent = self._absent[event.key]
+        present.discard(event.value)
+        absent.discard(event.value)
+        if (event.f, event.type) in (("add", INVOKE), ("remove", FAIL)):
+            present.add(event.value)
+        elif event.type == INVOKE:
+            absent.add(event.value)
 
-    wants_events = True
+    def find_missing(self, read: Call) -> set[Hashable]:
+        """Return the elements whose add or remove a read does not reflect."""
+        elements = set(read_elements(read))
+        key = read.invoke.key
+        return (self._present[key] - elements) | (self._absent[key] & elements)
 
-    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """Emit the next read, starting another round if the nodes still disagree."""
-        step = self.current_round.op(ctx)
-        if step is not None:
-            return step[0], replace(self, current_round=step[1])
-        started_at = ctx.time if self.started_at is None else self.started_at
-        if ctx.time >= started_at + MAX_CATCH_UP_TIME or not self._may_converge(started_at):
-            return None
-        next_round = gen.then(
-            gen.sleep(SECOND), gen.retry(self.reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
-        )
-        repeated = replace(
-            self, current_round=next_round, started_at=started_at, answered=frozenset()
-        )
-        return repeated.op(ctx)
-
-    def _may_converge(self, started_at: Nanos) -> bool:
-        """Return whether the replicas differ, and one of them may yet catch up."""
-        distinct = {(key, progress.elements) for (key, _), progress in self.progress.items()}
-        if len(distinct) == len({key for key, _ in distinct}):
-            return False
-        if not self.have_dumps_settled:
-            return True
-        return not all(self.progress[read].is_quiet_since(started_at) for read in self.answered)
-
-    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Return a copy of this generator that takes the history `event` into account.
-
-        If `event` is a successful read of a set, the copy remembers which elements that node
-        returned.
-        """
-        if event.f == "state" and event.value == REPLICAS_SETTLED:
-            return replace(self, have_dumps_settled=True)
-        current_round = (
-            self.current_round.update(ctx, event)
-            if self.current_round.wants_events
-            else self.current_round
-        )
-        if event.type != OK or event.f != "elements":
-            return replace(self, current_round=current_round)
-        read = (event.key, event.node)
-        earlier = self.progress.get(read, SetProgress())
-        progress = {**self.progress, read: earlier.record(frozenset(event.value or ()), event.time)}
-        return replace(
-            self, current_round=current_round, progress=progress, answered=self.answered | {read}
-        )
+    def write_off(self, read: Call) -> None:
+        """Expect nothing more of the elements that a read has wrong."""
+        missing = self.find_missing(read)
+        self._present[read.invoke.key] -= missing
+        self._absent[read.invoke.key] -= missing
 
 
 class SetOptions(WorkloadOptions):
@@ -114,9 +79,10 @@ class SetOptions(WorkloadOptions):
         read_ratio: The fraction of operations that are reads. By default it is a quarter, and
             falls once a set has 2,000 elements, because each read returns all of them. With
             `stale_reads`, it is 0.1.
-        stale_reads: Allow a read to miss acknowledged updates. Only the final reads must then be
-            complete.
+        stale_reads: Allow a read to miss acknowledged updates. Each node must then show them
+            after an episode and at the end, once it has had time to catch up.
         delete_ratio: The fraction of updates that remove an element, which must then stay absent.
+            It is 0.2 if your own client defines `remove`.
         duplicates: Allow an element to appear twice, for example if a proxy retries requests.
         max_loss_age: Allow a crash to lose the updates that were acknowledged at most this long
             before it. By default, it may lose none.
@@ -133,9 +99,10 @@ class SetOptions(WorkloadOptions):
 class SetOpGenerator:
     """Generates reads, adds of unique elements, and removes of elements whose add succeeded."""
 
-    def __init__(self, options: SetOptions, rng: Random) -> None:
+    def __init__(self, options: SetOptions, catch_up: CatchUp, rng: Random) -> None:
         self.keys = numbered_keys(options.keys)
         self._options = options
+        self._catch_up = catch_up
         self._rng = rng
         self._elements = count(1)
         self._sizes = dict.fromkeys(self.keys, 0)  # Upper bounds.
@@ -165,7 +132,8 @@ class SetOpGenerator:
 
     def on_event(self, event: Op) -> None:
         """Make an element removable once its add is acknowledged."""
-        if event.f != "add":
+        self._catch_up.on_event(event)
+        if event.f != "add" or not self._options.delete_ratio:
             return
         if event.type == INVOKE:
             self._pending_adds[event.process] = event
@@ -175,26 +143,38 @@ class SetOpGenerator:
             self._removable[add.key].append(add.value)
 
     def check_service(self, key: int) -> ServiceSteps:
-        """Use each operation on a set. The final reads must show the effects."""
+        """Use each operation on a set. The next checkpoint must show the effects."""
+
+        def announce(update: Op) -> Op:
+            self._catch_up.on_event(update)  # The check passes on only its completions.
+            return update
 
         def add_element() -> Op:
-            return invoke("add", next(self._elements), key=key)
+            return announce(invoke("add", next(self._elements), key=key))
 
         yield ServiceStep(add_element)
         if self._options.delete_ratio:
             add = yield ServiceStep(add_element)
-            yield ServiceStep(invoke("remove", add.invoke.value, key=key))
-        yield ServiceStep(invoke("elements", key=key))
+            yield ServiceStep(lambda: announce(invoke("remove", add.invoke.value, key=key)))
+        read = yield ServiceStep(invoke("elements", key=key))
+        self._catch_up.record_reads([read])
 
 
-def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build the `set` workload. Its final reads are repeated until all nodes agree."""
-    source = SetOpGenerator(options, rng)
+def build_set_workload(
+    options: SetOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
+) -> Workload:
+    """Build the `set` workload. Its checkpoints and final reads wait for nodes that lag."""
+    has_fresh_reads = not options.stale_reads and options.max_loss_age is None
+    limits = LagLimits(recovery_time, has_fresh_reads=has_fresh_reads)
+    catch_up = CatchUp(SetContents(), nodes, limits)
+    source = SetOpGenerator(options, catch_up, rng)
     keys = source.keys
-    ops: gen.Generator = gen.to_generator(source)
     required_ops = {"add", "elements"}
     if options.delete_ratio:
-        ops = FeedbackGenerator(source, ops)
         required_ops.add("remove")
 
     checker = LostWritesChecker(
@@ -204,16 +184,17 @@ def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Ran
     if not options.stale_reads:
         checkers["fresh-reads"] = FreshReadsChecker(options.max_loss_age)
     reads = [invoke("elements", key=key) for key in keys]
-    final_reads = [invoke("elements", key=key, node=node) for key in keys for node in nodes]
     return Workload(
         name="set",
         keys=len(keys),
         required_operations=frozenset(required_ops),
-        generator=ops,
+        generator=FeedbackGenerator(source, gen.to_generator(source)),
         supports_pinned_clients=True,
-        final_generator=ReadUntilConverged(tuple(final_reads), retry_final_reads(final_reads)),
-        service_sequence=ServiceSequence(source.check_service, lambda: keys),
-        checkpoint_reads=read_through_each_node(reads, nodes),
-        judges_checkpoints=not options.stale_reads,
+        final_generator=catch_up.make_final_reads(lambda: reads),
+        service_sequence=ServiceSequence(
+            source.check_service, lambda: keys, on_completion=catch_up.on_event
+        ),
+        checkpoint_reads=lambda: catch_up.make_checkpoint(reads),
+        judges_checkpoints=True,
         checkers=checkers,
     )

@@ -87,6 +87,7 @@ def build_long_fork_workload(
         generator=gen.to_generator(source),
         final_generator=None,
         checkers={"long-fork": LongForkChecker()},
+        judges_checkpoints=True,
         service_sequence=ServiceSequence(source.check_service),
     )
 
@@ -143,6 +144,7 @@ def build_adya_workload(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: R
         # Only the rejection of its rival shows that an insert has an effect.
         final_generator=insert_pairs(islice(keys, 1)),
         checkers={"adya": WriteSkewChecker()},
+        judges_checkpoints=True,
         wrap_client=AdyaInsertClient,
         workload_operations=frozenset({"insert"}),
         service_sequence=ServiceSequence(check_service),

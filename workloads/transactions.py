@@ -26,6 +26,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.interfaces.service_check import ServiceSequence, ServiceStep, ServiceSteps
 from weaklink.harness.interfaces.workload import Workload
+from weaklink.workloads.checkpoint import read_through_each_node, sample_keys
 from weaklink.workloads.keys import TRANSACTION_WRITES_PER_KEY, KeyPool, KeyPoolOptions
 from weaklink.workloads.level_option import IsolationLevels
 from weaklink.workloads.register import FeedbackGenerator, FinalKeyReads
@@ -146,6 +147,11 @@ class TxnOpGenerator:
         """Return a generator that reads every active and retired key, retrying failed reads."""
         return FinalKeyReads(self._pool, self._batch_reads)
 
+    def make_checkpoint(self, nodes: Sequence[NodeId]) -> gen.Generator:
+        """Return the reads of the latest keys after an episode, if the workload has reads."""
+        keys = sample_keys(self._pool, self._rng) if self._read_ratio else []
+        return read_through_each_node(self._batch_reads(keys), nodes)
+
     def _batch_reads(self, keys: Sequence[int]) -> list[Op]:
         """Return transactions of the maximum length that together read `keys`."""
         reads = [["r", key, None] for key in keys]
@@ -223,6 +229,7 @@ def _build_workload(
         generator=source.make_transactions(options.replica_read_ratio, nodes),
         supports_pinned_clients=True,
         final_generator=source.make_final_reads(),
+        checkpoint_reads=partial(source.make_checkpoint, nodes),
         checkers={"transactions": checker},
         server_rate=SERVER_RATE,
         supports_op_list=True,

@@ -111,7 +111,8 @@ def _check_system_support(plan: Plan, workload: Workload, system: System) -> Ite
                 remedy = "set `keys: 1`"
             else:
                 problem = "the workload replaces its key"
-                remedy = "remove `writes_per_key`"
+                option = "renew_keys" if "renew_keys" in plan.workload.options else "writes_per_key"
+                remedy = f"remove `{option}`"
             message = (
                 f"{problem}, but {{key}} is missing in {', '.join(missing_key)}: "
                 f"add the placeholder to those requests, or {remedy}"

@@ -557,7 +557,7 @@ class FindingCode(BaseFindingCode):
     )
     ELEMENT_LOST = Rule(
         "element-lost",
-        meaning="An acknowledged element is missing from a set or a queue.",
+        meaning="An acknowledged element is missing from a set, a queue or a counter.",
         label="lost element",
         statement="What the system has acknowledged must stay until a client removes it.",
     )

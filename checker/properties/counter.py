@@ -6,6 +6,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 
+from msgspec.structs import replace
+
 from weaklink.checker.base.op_queries import group_by, ok_calls, sort_by_completion
 from weaklink.checker.base.violation import Violation, format_process, total_suffix
 from weaklink.checker.proof.codes import FindingCode
@@ -30,10 +32,16 @@ class CounterBoundsChecker(IndependentChecker):
     invoked, and the upper bound when it is acknowledged.
 
     Each read is checked separately. The `counter` model checks linearizability, which is stronger.
+
+    Args:
+        remedy: What to tell the user about a read that is too low.
     """
 
     name = "counter"
     operations = ("add", "read")
+
+    def __init__(self, *, remedy: str = "") -> None:
+        self._remedy = remedy
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """Check that each read of a counter lies within the bounds that the adds allow.
@@ -46,9 +54,10 @@ class CounterBoundsChecker(IndependentChecker):
         if not errors:
             return KeyResult(data, unknown_reason=None if reads else NO_READS)
         by_direction = group_by(errors, lambda error: _is_too_high(*error[1]))
-        violations = [
-            _explain_out_of_bounds(*same[0], calls, len(same)) for same in by_direction.values()
-        ]
+        violations = []
+        for is_too_high, same in by_direction.items():
+            violation = explain_out_of_bounds(*same[0], calls, len(same))
+            violations.append(violation if is_too_high else replace(violation, remedy=self._remedy))
         return KeyResult.from_violations(data, violations)
 
 
@@ -87,7 +96,7 @@ def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
     return lambda time: sums[bisect_left(times, time)]
 
 
-def _explain_out_of_bounds(
+def explain_out_of_bounds(
     read: Call, bounds: Sequence[int], calls: Sequence[Call], count: int
 ) -> Violation:
     """Build the violation for a counter read that is too high or too low.

@@ -24,7 +24,8 @@ from weaklink.harness.history.history import Call, History
 
 REMEDY = (
     "If the system does not promise that its reads agree with each other, set "
-    "`monotonic_reads: false` in the workload."
+    "`monotonic_reads: false` in the workload. If they may also lag behind its writes, set "
+    "`stale_reads: true`."
 )
 
 

@@ -643,7 +643,10 @@ def _find_unseen_messages(logs: KafkaLogIndex) -> UnseenMessages:
 
 
 def _find_final_read(all_txns: Sequence[KafkaTxn]) -> list[KafkaTxn]:
-    """Return the polls of the last client that rewound its logs, if it reached their end."""
+    """Return the polls of the last client that rewound its logs, if it reached their end.
+
+    A later send makes that an ordinary consumer, which may change its logs, and waits for nothing.
+    """
     polls: list[KafkaTxn] = []
     reader = None
     for txn in all_txns:
@@ -652,6 +655,9 @@ def _find_final_read(all_txns: Sequence[KafkaTxn]) -> list[KafkaTxn]:
             continue
         if op.f == "assign" and not txn.keys:
             reader = op.process
+            polls = []
+        elif op.f in ("send", "txn"):
+            reader = None
             polls = []
         elif op.f == "poll" and op.process == reader:
             polls.append(txn)

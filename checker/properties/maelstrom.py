@@ -151,9 +151,9 @@ class FinalSumChecker(IndependentChecker):
     """Checks the `g-counter` and `pn-counter` workloads.
 
     `add` takes an amount, and `read` returns the sum. Only the final reads are checked, which are
-    those marked `final?`, as in Maelstrom's own histories, or else those addressed to a specific
-    node. Each must equal the sum of all acknowledged adds and some subset
-    of the indeterminate ones.
+    those marked `final?`, as in Maelstrom's own histories, or else the last one that was addressed
+    to each node, if no add followed it. Each must equal the sum of all acknowledged adds and some
+    subset of the indeterminate ones.
     """
 
     name = "counter"
@@ -183,7 +183,10 @@ class FinalSumChecker(IndependentChecker):
                 call for call in reads if marked & {call.invoke.index, call.last_op.index}
             ]
         else:
-            final_reads = [call for call in reads if call.invoke.node is not UNSET]
+            last_add = max((add.invoke.index for add in adds), default=-1)
+            late_reads = [call for call in reads if call.invoke.index > last_add]
+            by_node = {call.invoke.node: call for call in late_reads}
+            final_reads = [call for node, call in by_node.items() if node is not UNSET]
         bad_reads = [call for call in final_reads if parse_amount(call.last_op) not in possible]
         data = {
             "acceptable": [list(run) for run in consecutive_ranges(possible)],

@@ -51,7 +51,7 @@ class MutexChecker(IndependentChecker):
     certainly holds the lock from the completion of the acquire until it invokes the release or its
     lease may have expired. Delayed responses therefore cause no false positives. An indeterminate
     acquire may or may not hold the lock. A release ends no hold but that of its own process, even
-    if it comes after the lease.
+    if it comes after the lease. In an `abandon`, the process dies without releasing the lock.
 
     The verdict is unknown if the lock is never granted again after a possible holder is lost.
 
@@ -65,7 +65,7 @@ class MutexChecker(IndependentChecker):
     """
 
     name = "mutex"
-    operations = ("acquire", "work", "release")
+    operations = ("acquire", "work", "release", "abandon")
 
     def __init__(
         self, lease: Nanos | None = None, *, session_bound: bool = False, fencing: bool = False

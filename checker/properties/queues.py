@@ -34,6 +34,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import value_key
 
+REFILL_F = "refill"  # The observation with which a checkpoint begins to refill the emptied queues.
 EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # Errors that mean that the queue was empty.
 NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
     "no enqueue succeeded", operation="enqueue"
@@ -319,6 +320,7 @@ class QueueChecker(TotalQueueChecker):
        removed by an indeterminate dequeue. Each of those removes at most one value.
 
     Values may arrive in any order, and a dequeue may find nothing while a value is on its way.
+    If the history ends with the refill of a checkpoint, its values are not expected yet.
     """
 
     name = "queue"
@@ -328,6 +330,9 @@ class QueueChecker(TotalQueueChecker):
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """Apply the rules to one queue. The result's `data` is that of `total-queue`."""
+        calls = _omit_final_refill(calls, history)
+        if not calls:  # The refill has created this queue.
+            return KeyResult({})
         result = super().check_key(calls, history)
         deliveries = _dequeued_values(calls)
         if self._allow_duplicates:
@@ -353,6 +358,17 @@ class QueueChecker(TotalQueueChecker):
         inherited = filter(None, (result.violation, *result.other_violations))
         others = [other for other in inherited if other.rule.code != violation.rule.code]
         return KeyResult.from_violations(result.data, [violation, *others])
+
+
+def _omit_final_refill(calls: Sequence[Call], history: History) -> Sequence[Call]:
+    """Return the calls before the last refill, if only enqueues have followed its start."""
+    refills = history.observations(REFILL_F)
+    if not refills:
+        return calls
+    start = refills[-1].index
+    if any(op.is_client and op.f != "enqueue" for op in history.ops[start:]):
+        return calls
+    return [call for call in calls if call.invoke.index < start]
 
 
 def _keep_first_deliveries(deliveries: Sequence[DequeuedValue]) -> list[DequeuedValue]:

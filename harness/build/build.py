@@ -25,6 +25,7 @@ from weaklink.harness.build.ambiguities import warn_about_ambiguities
 from weaklink.harness.build.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.system_config import log_rules
+from weaklink.harness.build.workload_unsent import warn_about_unsent_operations
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
@@ -85,7 +86,7 @@ class RunnableTest(Struct, frozen=True):
 def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> Plan:
     """Read and validate a plan, without importing anything that it names.
 
-    Each ambiguous value gives a PlanWarning.
+    Each ambiguous value, and each operation of the client that nothing sends, gives a PlanWarning.
 
     Args:
         source: A YAML file, or a mapping with the same content.
@@ -95,9 +96,10 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
         PlanError: With every problem, each with its line and its path.
     """
     parsed = PlanDraft(source, overrides).parse()
-    plan = PlanBuilder.from_parsed(parsed, imports_plugins=False).plan
-    warn_about_ambiguities(plan, parsed.tree)
-    return plan
+    builder = PlanBuilder.from_parsed(parsed, imports_plugins=False)
+    warn_about_ambiguities(builder.plan, parsed.tree)
+    warn_about_unsent_operations(builder.plan, builder.system, builder.workload, parsed.tree)
+    return builder.plan
 
 
 def load_built_plan(
@@ -112,6 +114,7 @@ def load_built_plan(
     parsed.require_valid(built.workload_builder.check_runnable())
     if warns:
         warn_about_ambiguities(built.plan, parsed.tree)
+        warn_about_unsent_operations(built.plan, built.system, built.workload, parsed.tree)
     return built
 
 

@@ -10,6 +10,7 @@ from weaklink.checker import REGISTRY
 from weaklink.checker.interface import Checker, Verdict
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
+from weaklink.checker.run.checkpoints import CheckpointChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.coverage import CoverageChecker, CoverageDemands
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
@@ -88,6 +89,8 @@ class CheckerBuilder:
         for name, checker in workload.checkers.items():
             if rolls_back_writes:
                 checker = RestoreAwareChecker(checker, last_branch_only=reads_at_end)
+            if workload.judges_checkpoints and self._plan.has_episodes:
+                checker = CheckpointChecker(checker)
             checkers[name] = ThresholdChecker(
                 checker, self._plan.thresholds, built.operation_names, built.nodes
             )

@@ -305,9 +305,12 @@ def create_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
     if not is_import_path(name) and name not in WORKLOADS:
         raise _unknown_name_error("workload", name, WORKLOADS)
     factory = import_plugin(name) if is_import_path(name) else WORKLOADS[name]
-    arguments = _factory_arguments(factory, options, ("nodes", "rng"))
+    supplied: dict[str, Any] = {"nodes": nodes, "rng": random_stream(plan.seed, "workload")}
+    if not is_import_path(name) and "recovery_time" in signature(factory).parameters:
+        supplied["recovery_time"] = plan.final_read_delay
+    arguments = _factory_arguments(factory, options, supplied)
     with _factory_errors(name):
-        workload = factory(nodes=nodes, rng=random_stream(plan.seed, "workload"), **arguments)
+        workload = factory(**supplied, **arguments)
     if not isinstance(workload, Workload):
         raise _plugin_error(name, f"expected a weaklink.Workload, got {workload!r}")
     has_real_server = not plan.driver.is_simulated and plan.system.name not in REGISTRY

@@ -118,7 +118,7 @@ class PlanBuilder:
     def __init__(self, resolved: ResolvedPlan) -> None:
         self.plan = plan = resolved.plan
         self.system = resolved.valid_system
-        self._workload = resolved.valid_workload
+        self.workload = resolved.valid_workload
         self._resolved = resolved
         self._errors: list[OptionError] = []
         self._faults: list[NemesisPackage] = []
@@ -153,10 +153,10 @@ class PlanBuilder:
             PlanError: If the plan is invalid.
         """
         raise_plan_errors(self.plan, self.errors)
-        assert self._workload is not None
+        assert self.workload is not None
         return CheckablePlan(
             self.plan,
-            self._workload,
+            self.workload,
             self._resolved.nodes,
             self._resolved.workload_builder,
             self._faults,
@@ -201,7 +201,7 @@ class PlanBuilder:
                     self._checkers[name] = checker
         self._errors += check_driver(plan, self.system)
         self._errors += check_checkers(
-            plan, self._workload, self.system, declared, workload_builder.list_automatic_checks()
+            plan, self.workload, self.system, declared, workload_builder.list_automatic_checks()
         )
 
     def _expand_standard_test(self, system: System) -> None:
@@ -224,7 +224,7 @@ class PlanBuilder:
             system,
             explain_unsupported,
             explain_unavailable,
-            has_independent_clients=bool(self._workload and self._workload.supports_pinned_clients),
+            has_independent_clients=bool(self.workload and self.workload.supports_pinned_clients),
         )
         if not self.plan.nemesis:
             message = "no episode of the standard test is left"
@@ -235,14 +235,14 @@ class PlanBuilder:
     def _check_workload(self) -> None:
         """Record how the workload conflicts with the system or the plan."""
         plan = self.plan
-        if self.system and (unsupported := find_support_error(plan, self._workload, self.system)):
+        if self.system and (unsupported := find_support_error(plan, self.workload, self.system)):
             # The workload's other errors would only distract from this one.
             self._errors = [error for error in self._errors if error.path[:1] != ("workload",)]
             self._errors.append(unsupported)
-        elif self._workload:
+        elif self.workload:
             self._errors += check_workload(
                 plan,
-                self._workload,
+                self.workload,
                 self.system,
                 has_services=get_system_traits(plan.system.name).has_services,
             )

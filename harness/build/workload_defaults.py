@@ -20,6 +20,10 @@ CAS_RATIO = 0.5
 COLD_RATIO = 0.15
 _REGISTER_WORKLOADS = ("register", "cas-register")
 _KEY_OPTIONS = frozenset({"keys", "writes_per_key", "key_distribution"})
+# Only in their requests can `{key}` be seen. Other clients may ignore the key, or need a row.
+_TEMPLATE_PROTOCOLS = frozenset({"http", "redis", "text"})
+# With these, a program may have only the keys that they create.
+_SETUP_OPTIONS = ("files", "form", "init", "on_each_start", "post_start")
 
 
 def apply_defaults(
@@ -28,7 +32,7 @@ def apply_defaults(
     """Return the plan's `workload`, or another if a default applies that the plan does not set."""
     if workload.rounds:
         workload.rounds.bind(system)
-    return _rebuild(plan, workload, nodes, _choose_defaults(plan, system))
+    return _rebuild(plan, workload, nodes, _choose_defaults(plan, system, workload))
 
 
 def infer_defaults(
@@ -66,14 +70,68 @@ def _rebuild(
     return replace(adapted, workload_operations=counted)
 
 
-def _choose_defaults(plan: Plan, system: System) -> dict[str, Any]:
-    if plan.workload.name in _REGISTER_WORKLOADS and plan.ops is None:
+def _choose_defaults(plan: Plan, system: System, workload: Workload) -> dict[str, Any]:
+    name = plan.workload.name
+    defaults = _choose_promises(plan, system)
+    if plan.ops is not None:
+        return defaults
+    if name in _REGISTER_WORKLOADS:
         return _choose_register_defaults(plan, system)
-    return _choose_promises(plan, system)
+    if _sends_deletes(plan, system):
+        defaults["delete_ratio"] = DELETE_RATIO
+    has_free_keys = plan.has_episodes and "keys" not in plan.workload.options
+    if name in ("counter", "queue") and has_free_keys and _creates_keys(plan, system, workload):
+        defaults["renew_keys"] = True
+    return defaults
+
+
+def _is_users_program(system: System) -> bool:
+    return isinstance(system, ExternalSystem) and not system.declares_refusals
+
+
+def _list_users_operations(plan: Plan, system: System) -> frozenset[str]:
+    """Return the operations that the user's own code or requests implement."""
+    if _is_users_program(system) or is_import_path(plan.system.name):
+        return omit_znode_delete(system.supports)
+    if isinstance(system, ExternalSystem):
+        return system.client_settings.user_defined_operations
+    return frozenset()
+
+
+def _list_keyless_operations(system: System) -> frozenset[str]:
+    if isinstance(system, ExternalSystem):
+        return system.client_settings.keyless_operations
+    return frozenset()
+
+
+def _sends_deletes(plan: Plan, system: System) -> bool:
+    """Return whether the user's client defines the deletion of `set` or `kv`."""
+    defined = _list_users_operations(plan, system)
+    keyless = _list_keyless_operations(system)
+    if plan.workload.name == "set":
+        return "remove" in defined and ("add" in keyless or "remove" not in keyless)
+    if plan.workload.name == "kv":
+        # A key with both deletes and compare-and-sets can take very long to check.
+        options = plan.workload.options
+        is_checkable = options.get("cas_ratio") == 0 and "read_mode" not in options
+        return is_checkable and "delete" in defined - keyless
+    return False
+
+
+def _creates_keys(plan: Plan, system: System, workload: Workload) -> bool:
+    """Return whether any key names a counter or a queue, and not only those that were set up."""
+    if workload.for_system(system.supports).wrap_client:  # They are stored as lists.
+        return True
+    options = plan.system.options
+    client = options.get("client")
+    has_templates = isinstance(client, Mapping) and not _TEMPLATE_PROTOCOLS.isdisjoint(client)
+    has_keys = workload.native_operations.isdisjoint(_list_keyless_operations(system))
+    return has_templates and has_keys and not any(map(options.get, _SETUP_OPTIONS))
 
 
 def _choose_promises(plan: Plan, system: System) -> dict[str, Any]:
     name = plan.workload.name
+    options = plan.workload.options
     capabilities = system.capabilities
     if name in ("append", "rw-register") and capabilities.isolation_level:
         return {"level": capabilities.isolation_level}
@@ -82,7 +140,8 @@ def _choose_promises(plan: Plan, system: System) -> dict[str, Any]:
     if name in ("set", "bank") and capabilities.has_stale_reads:
         return {"stale_reads": True}
     if name == "counter" and capabilities.has_stale_reads:
-        return {"monotonic_reads": False}
+        is_stricter = plan.ops is not None or {"monotonic_reads", "stale_reads"} & options.keys()
+        return {"monotonic_reads": False} if is_stricter else {"stale_reads": True}
     return {}
 
 
@@ -93,13 +152,12 @@ def _choose_register_defaults(plan: Plan, system: System) -> dict[str, Any]:
     tuned to find one bug, or measure performance.
     """
     options = plan.workload.options
-    is_users_program = isinstance(system, ExternalSystem) and not system.declares_refusals
+    is_users_program = _is_users_program(system)
     has_users_client = is_users_program or is_import_path(plan.system.name)
     supports = omit_znode_delete(system.supports)
-    if isinstance(system, ExternalSystem):
-        keyless = system.client_settings.keyless_operations
-        if "write" not in keyless:  # Such a `delete` may clear the whole store.
-            supports -= keyless
+    keyless = _list_keyless_operations(system)
+    if "write" not in keyless:  # Such a `delete` may clear the whole store.
+        supports -= keyless
     defaults: dict[str, Any] = {}
     if "delete" in supports and (has_users_client or plan.has_episodes):
         defaults["delete_ratio"] = DELETE_RATIO

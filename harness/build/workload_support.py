@@ -65,6 +65,14 @@ def list_runnable_workloads(system: System) -> list[str]:
     return [name for name in workloads.IMPORT_PATHS if _can_run(system, _build_with_defaults(name))]
 
 
+def list_sendable_operations(system: System) -> dict[str, frozenset[str]]:
+    """Return the operations that each of the runnable workloads sends to a system by default."""
+    return {
+        name: _build_with_defaults(name).for_system(system.supports).required_operations
+        for name in list_runnable_workloads(system)
+    }
+
+
 def _can_run(system: System, workload: Workload) -> bool:
     return workload.for_system(system.supports).required_operations <= system.supports
 

@@ -56,6 +56,7 @@ class Workload(Struct, frozen=True):
     """The operations that clients perform, and the checkers for the resulting history.
 
     Built-in workloads are created with `workloads.REGISTRY[name](options, nodes=..., rng=...)`.
+    Those that wait for missing updates also take the plan's `recovery_time`.
 
     Attributes:
         name: The name shown in results.
@@ -97,6 +98,7 @@ class Workload(Struct, frozen=True):
         checkpoint_reads: Returns a generator of the reads that follow each episode, which look at
             earlier writes through each node before later faults can repair them.
         judges_checkpoints: Whether the checkers are sound for a history that ends with those reads.
+            They and the final reads must then wait for whatever may lag.
         value_size: The bytes that clients add to each value of a `write` or `cas`; see
             `harness.clients.padding`.
         rounds: For `same-state`, what sends requests and compares dumps around each episode.

@@ -312,6 +312,7 @@ def config(options: ConfigOptions, *, nodes: Sequence[NodeId], rng: Random) -> W
         generator=gen.reserve(*writers, lambda ctx: rng.choice(reads)),
         final_generator=gen.phases(*final_updates, retry_final_reads(reads)),
         checkers={"config": ConfigRecipeChecker()},
+        judges_checkpoints=True,
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(ConfigUpdateClient, settings),
         workload_operations=frozenset({"configure", "read"}),

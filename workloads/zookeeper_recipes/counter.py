@@ -201,6 +201,7 @@ def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Rand
         generator=gen.to_generator(next_op),
         final_generator=retry_final_reads([invoke("read", key=key) for key in keys]),
         checkers={"counter": CounterRecipeChecker()},
+        judges_checkpoints=True,
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(
             CounterRecipeClient, CounterRecipeSettings(timeout, 0, timeout + 60 * SECOND)

@@ -179,6 +179,8 @@ def list_append(options: ListAppendOptions, *, nodes: Sequence[NodeId], rng: Ran
         required_operations=REQUIRED_OPERATIONS,
         generator=txn_generator.make_transactions(),
         final_generator=txn_generator.make_final_reads(),
+        checkpoint_reads=lambda: txn_generator.make_checkpoint(nodes),
+        judges_checkpoints=True,
         checkers={"transactions": TransactionChecker(options.level)},
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(

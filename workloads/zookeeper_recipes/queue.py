@@ -201,7 +201,7 @@ def sequence_number(path: str) -> int:
 
 
 class QueueDrainGenerator:
-    """Generates takes from a single thread at the end of a run, until each queue is empty."""
+    """Generates takes from a single thread, until each queue is empty."""
 
     def __init__(self, keys: Sequence[int]) -> None:
         self._attempts_left = dict.fromkeys(keys, MAX_DRAIN_FAILURES)
@@ -258,17 +258,22 @@ def queue(options: QueueRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) 
         return invoke("take", key=key)
 
     def check_service(key: int) -> ServiceSteps:
-        # The final reads take the remaining items, and show whether this one is among them.
+        # The next drain takes the remaining items, and shows whether this one is among them.
         yield ServiceStep(lambda: invoke("put", next(values), key=key))
         yield ServiceStep(invoke("take", key=key))
 
-    drain = QueueDrainGenerator(keys)
+    def make_drain() -> gen.Generator:
+        drain = QueueDrainGenerator(keys)
+        return gen.on_threads([0], FeedbackGenerator(drain, gen.to_generator(drain)))
+
     return Workload(
         name="zookeeper-queue",
         required_operations=REQUIRED_OPERATIONS,
         generator=gen.to_generator(next_op),
-        final_generator=gen.on_threads([0], FeedbackGenerator(drain, gen.to_generator(drain))),
+        final_generator=make_drain(),
+        checkpoint_reads=make_drain,
         checkers={"queue": QueueRecipeChecker()},
+        judges_checkpoints=True,
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(QueueRecipeClient, settings),
         workload_operations=frozenset({"put", "take"}),

@@ -11,6 +11,9 @@ from weaklink.harness.plan.yaml_source import PlanNode
 
 # None of these demands more of a system than today's default does. See `omit_former_defaults`.
 _WORKLOAD_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
+    "counter": {"stale_reads": False, "renew_keys": False},
+    "kv": {"delete_ratio": 0.0},
+    "queue": {"renew_keys": False},
     "set": {"delete_ratio": 0.0},
 }
 

@@ -158,13 +158,15 @@ def generate_live_plan(
 def find_crash_cluster_size(base: Plan) -> int | None:
     """Return the nodes of a `generate_crash_plan`, or None if a base plan does not suit one.
 
-    A node without peers restarts soonest, and nothing can restore what it has lost. Workloads that
-    need final reads, such as queues and locks, wait for their leases after each crash.
+    A node without peers restarts soonest, and nothing can restore what it has lost. Workloads whose
+    clients hold something, such as a lock, would wait for their leases after each crash.
     """
     current = ResolvedPlan(base)
     if not isinstance(current.system, ExternalSystem) or base.ops is not None:
         return None
-    if current.workload.needs_final_reads:
+    workload = current.workload
+    has_stateless_clients = workload.supports_op_list or workload.supports_pinned_clients
+    if workload.needs_final_reads or not has_stateless_clients:
         return None
     if find_tolerated_faults(current.system, ()).keys().isdisjoint(CRASHES):
         return None

@@ -128,11 +128,11 @@ def test_reads_of_a_set_get_rarer_as_it_grows() -> None:
     assert 30 < sum(is_read[-1000:]) < 100
 
 
-@pytest.mark.parametrize("name", ["set", "counter", "bank"])
+@pytest.mark.parametrize("name", ["counter", "bank"])
 def test_checkpoint_reads_through_one_client_of_each_node(name: str) -> None:
     workload = build_workload(REGISTRY[name], nodes=NODES, rng=Random(0))
     assert workload.checkpoint_reads
     for _ in range(2):
         calls = run(workload.checkpoint_reads(), 100).calls
         assert sorted(call.invoke.process for call in calls) == [0, 1, 2]
-        assert all(call.invoke.f in ("read", "elements") for call in calls)
+        assert all(call.invoke.f == "read" for call in calls)

@@ -15,41 +15,48 @@ from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op, invoke, observation, ok
+from weaklink.harness.history.op import Op, observation, ok
 from weaklink.harness.interfaces.driver import REPLICAS_SETTLED
+from weaklink.workloads.checkpoint import Deferred
 from weaklink.workloads.set import build_set_workload
 
 SIZE = 100
+NODES = ("n1", "n2", "n3")
+START = 10 * SECOND  # Of the final reads.
 
 
 def run_final_reads(
     size_at_n2: Callable[[int], int], *, has_dumps: bool = True
 ) -> tuple[CheckResult, int]:
-    """Return the result and the number of rounds, given the size of n2's set in each round."""
-    rounds = 0
+    """Return the result and the seconds that it took, given the size of n2's set in each second."""
+    seconds = 0
 
     def respond(op: Op, rng: Random) -> Op:
-        nonlocal rounds
+        nonlocal seconds
         if op.f == "add":
             return ok(op, op.value)
-        if op.node != "n2":
-            return ok(op, list(range(SIZE)))
-        rounds += 1
-        return ok(op, list(range(min(SIZE, size_at_n2(rounds)))))
+        size = SIZE
+        if op.node == "n2" or (not op.node and op.process == 1):
+            seconds = (op.time - START) // SECOND + 1
+            size = min(SIZE, size_at_n2(seconds))
+        return ok(op, list(range(1, size + 1)), node=op.node or NODES[op.process])
 
-    workload = build_workload(build_set_workload, nodes=("n1", "n2", "n3"), rng=Random(1))
-    adds = [invoke("add", element, key=1) for element in range(SIZE)]
-    final_reads = gen.clients(workload.final_generator)
-    if has_dumps:
-        settled = observation("state", REPLICAS_SETTLED)
-        final_reads = final_reads.update(Mock(), settled)
-    run = gen.clients(gen.phases(adds, gen.sleep(SECOND), final_reads))
+    options = {"read_ratio": 0, "stale_reads": True}
+    workload = build_workload(build_set_workload, nodes=NODES, rng=Random(1), **options)
+
+    def make_final_reads() -> gen.Generator:
+        if not has_dumps:
+            return workload.final_generator
+        return workload.final_generator.update(Mock(), observation("state", REPLICAS_SETTLED))
+
+    adds = gen.limit(SIZE, workload.generator)
+    run = gen.clients(gen.phases(adds, gen.until(START), Deferred(make_final_reads)))
     history = History(run_generator(run, respond=respond))
-    return workload.checkers["lost-writes"].check(history, UnlimitedBudget()), rounds
+    return workload.checkers["lost-writes"].check(history, UnlimitedBudget()), seconds
 
 
 @pytest.mark.parametrize(
-    ("size_at_n2", "expected_rounds"),
+    ("size_at_n2", "expected_seconds"),
     [
         pytest.param(lambda n: SIZE, 1, id="current"),
         pytest.param(lambda n: 2 * n, 50, id="steady"),
@@ -57,10 +64,10 @@ def run_final_reads(
     ],
 )
 def test_replica_that_catches_up_passes(
-    size_at_n2: Callable[[int], int], expected_rounds: int
+    size_at_n2: Callable[[int], int], expected_seconds: int
 ) -> None:
-    result, rounds = run_final_reads(size_at_n2)
-    assert (result.verdict, rounds) == (Verdict.VALID, expected_rounds)
+    result, seconds = run_final_reads(size_at_n2)
+    assert (result.verdict, seconds) == (Verdict.VALID, expected_seconds)
 
 
 @pytest.mark.parametrize(
@@ -73,17 +80,17 @@ def test_replica_that_catches_up_passes(
     ],
 )
 def test_replica_without_progress_fails_soon(size_at_n2: Callable[[int], int]) -> None:
-    result, rounds = run_final_reads(size_at_n2)
+    result, seconds = run_final_reads(size_at_n2)
     assert result.verdict == Verdict.INVALID
     assert list(result.data["missing"]) == ["n2"]
-    assert rounds <= 12
+    assert seconds <= 12
 
 
 def test_replica_that_is_still_catching_up_after_a_minute_is_unknown() -> None:
-    result, rounds = run_final_reads(lambda n: n)
+    result, seconds = run_final_reads(lambda n: n)
     assert result.verdict == Verdict.UNKNOWN
     assert [finding.code for finding in result.findings] == ["replica-behind"]
-    assert rounds <= 61
+    assert seconds <= 61
 
 
 @pytest.mark.parametrize(("period_s", "verdict"), [(45, Verdict.VALID), (999, Verdict.INVALID)])

@@ -10,7 +10,9 @@ import pytest
 from tests.support.builders.histories import build_history, keyed_op
 from tests.support.fakes.generator_runner import get_invocations, run_generator
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.properties.lagging_counter import LaggingCounterChecker
 from weaklink.harness import generator as gen
+from weaklink.harness.base.errors import PlanError, PlanWarning
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.workload import Workload
@@ -44,7 +46,6 @@ def list_requests(workload: Workload) -> list[Op]:
         (make_program(), {"cas_ratio": 0, "delete_ratio": 0}, {}, "read write"),
         (make_program(), {"delete_ratio": 0.1, "keys": 1}, {}, "delete read write"),
         (make_program(), {"level": "causal"}, {}, "delete read write"),
-        (make_program(delete={"delete": "/kv"}), {}, {}, "cas read write"),
         ("raft", {}, {}, "read write"),
         ("raft", {}, {"nemesis": "standard"}, "delete read write"),
         ("zookeeper-server", {}, {"nemesis": "standard"}, "read write"),
@@ -56,6 +57,12 @@ def test_register_sends_what_the_client_defines(
     requests = list_requests(build(system, {"name": "register", **options}, **keys))
     assert {op.f for op in requests} == set(operations.split())
     assert all(op.value[0] is not None for op in requests if op.f == "cas")
+
+
+def test_delete_without_a_key_is_not_sent() -> None:
+    with pytest.warns(PlanWarning, match="add {key} to its request"):
+        workload = build(make_program(delete={"delete": "/kv"}), "register")
+    assert {op.f for op in list_requests(workload)} == {"cas", "read", "write"}
 
 
 @pytest.mark.parametrize(
@@ -108,3 +115,55 @@ def test_database_declares_that_it_redelivers(
     history = build_history(keyed_op(0, 1, 0, "enqueue", 7, 7), *deliveries)
     checker = build(system, {"name": "queue", **options}).checkers["queue"]
     assert checker.check(history, UnlimitedBudget()).verdict == verdict
+
+
+COUNTER = {"add": {"post": "/c/{key}/{value}"}, "read": {"get": "/c/{key}"}}
+KEYLESS_COUNTER = {"add": {"post": "/c/{value}"}, "read": {"get": "/c"}}
+SET = {"add": {"post": "/s/{key}/{value}"}, "elements": {"get": "/s/{key}"}}
+EPISODES = {"nemesis": [{"episode": "crash", "fault": "kill"}]}
+
+
+def make_server(requests: dict[str, Any], **keys: Any) -> dict[str, Any]:
+    return {"command": ["server", "{client}"], "client": {"http": requests}, **keys}
+
+
+@pytest.mark.parametrize(
+    ("system", "options", "keys", "renews_keys"),
+    [
+        (make_server(COUNTER), {}, EPISODES, True),
+        ("raft", {}, EPISODES, True),
+        (make_server(COUNTER), {}, {}, False),
+        (make_server(COUNTER), {"keys": 1}, EPISODES, False),
+        (make_server(COUNTER), {"renew_keys": False}, EPISODES, False),
+        (make_server(KEYLESS_COUNTER), {}, EPISODES, False),
+        (make_server(COUNTER, init=["create", "1"]), {}, EPISODES, False),
+        ({"services": {"api": make_server(COUNTER)}}, {}, EPISODES, False),
+    ],
+)
+def test_counter_gets_new_keys_only_where_any_key_works(
+    system: Any, options: dict[str, Any], keys: dict[str, Any], renews_keys: bool
+) -> None:
+    assert build(system, {"name": "counter", **options}, **keys).replaces_keys == renews_keys
+
+
+def test_new_keys_need_the_placeholder() -> None:
+    with pytest.raises(PlanError, match="remove `renew_keys`"):
+        build(make_server(KEYLESS_COUNTER), {"name": "counter", "renew_keys": True})
+
+
+def test_set_sends_a_remove_that_is_defined() -> None:
+    with_remove = make_server(SET | {"remove": {"delete": "/s/{key}/{value}"}})
+    assert "remove" in {op.f for op in list_requests(build(with_remove, "set"))}
+    assert "remove" not in build(make_server(SET), "set").required_operations
+    assert "remove" not in build("redis", "set").required_operations
+
+
+@pytest.mark.parametrize(
+    ("options", "has_stale_reads"),
+    [({}, True), ({"monotonic_reads": True}, False), ({"stale_reads": False}, False)],
+)
+def test_counter_may_lag_on_a_database_with_stale_reads(
+    options: dict[str, Any], has_stale_reads: bool
+) -> None:
+    checker = build("galera", {"name": "counter", **options}).checkers["counter"]
+    assert isinstance(checker, LaggingCounterChecker) == has_stale_reads

@@ -38,7 +38,7 @@ SYSTEMS = [name for name in systems.REGISTRY | systems.EXTERNAL_SYSTEMS if name 
 REQUIRED_OPTIONS: dict[str, dict[str, Any]] = {
     "register": {"cas_ratio": 0, "cold_ratio": 0},
     "cas-register": {"cas_missing_keys": False, "cold_ratio": 0},
-    "set": {"stale_reads": False},
+    "set": {"stale_reads": False, "delete_ratio": 0},
     "bank": {"stale_reads": False},
     "counter": {"monotonic_reads": True, "distinct_amounts": True},
 }

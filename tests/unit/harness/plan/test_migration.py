@@ -37,7 +37,8 @@ def test_other_plans_are_not_changed(comment: str, tmp_path: Path) -> None:
 
 def test_saved_options_and_overrides_come_first(tmp_path: Path) -> None:
     keys = "workload: {name: queue, duplicates: false}"
-    assert read_old_plan(tmp_path, keys).workload.options == {"duplicates": False, "put_ratio": 0.5}
+    expected = {"duplicates": False, "put_ratio": 0.5, "renew_keys": False}
+    assert read_old_plan(tmp_path, keys).workload.options == expected
     plan = read_old_plan(tmp_path, keys, "workload.put_ratio=0.9")
     assert plan.workload.options["put_ratio"] == 0.9
     assert not read_old_plan(tmp_path, keys, "workload=set").workload.options
