@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Sequence
 from math import inf
+from operator import itemgetter
 
 from msgspec.structs import replace
 
@@ -20,7 +20,12 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
-from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, read_elements
+from weaklink.checker.properties.per_key_base import (
+    IndependentChecker,
+    KeyResult,
+    collect_distinct_integers,
+    read_elements,
+)
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.formatting import format_value
@@ -57,7 +62,7 @@ class FreshReadsChecker(IndependentChecker):
         reads = [read for read in all_reads if read.invoke.index not in inspections]
         adds = {_identify(add): add for add in ok_calls(calls, "add")}
         required = self._omit_allowed_losses(_select_lasting_updates(calls, adds), history)
-        stale = list(_find_stale_reads(reads, required, filter_calls(calls, "remove")))
+        stale = _find_stale_reads(reads, required, filter_calls(calls, "remove"))
 
         data = {"reads": len(reads), "stale": len(stale)}
         if not stale:
@@ -109,29 +114,46 @@ def _select_lasting_updates(calls: Sequence[Call], adds: dict[Hashable, Call]) -
 
 def _find_stale_reads(
     reads: Sequence[Call], required: Sequence[Call], all_removes: Sequence[Call]
-) -> Iterator[tuple[Call, Call]]:
-    """Yield each read that misses one of the `required` updates, with the oldest such update."""
+) -> list[tuple[Call, Call]]:
+    """Return each read that misses one of the `required` updates, with the oldest such update."""
     removable_from: dict[Hashable, float] = {}
     for remove in reversed(all_removes):
         if not remove.is_failed:
             removable_from[_identify(remove)] = remove.invoke.time
-    adds = sort_by_completion(filter_calls(required, "add"))
-    add_ends = [add.end_time for add in adds]
-    added = list(map(_identify, adds))
-    add_by_element = dict(zip(added, adds, strict=True))
+    adds = {_identify(add): add for add in filter_calls(required, "add")}
     removes = {
         _identify(remove): remove
         for remove in reversed(sort_by_completion(filter_calls(required, "remove")))
     }
-    for read in reads:
+
+    # These hold what the next read must have, unless a remove overlaps it, and what it must lack.
+    present: set[Hashable] = set()
+    absent: set[Hashable] = set()
+    changes = [(add.end_time, present, element) for element, add in adds.items()]
+    changes += [(remove.end_time, absent, element) for element, remove in removes.items()]
+    changes.sort(key=itemgetter(0), reverse=True)
+
+    oldest_missed: dict[int, Call] = {}  # By the index of the read.
+    for read in sorted(reads, key=lambda read: read.invoke.time):
         start = read.invoke.time
-        seen = read_elements(read)
-        absent = set(added[: bisect_left(add_ends, start)]).difference(seen)
-        missed = [add_by_element[e] for e in absent if removable_from.get(e, inf) > read.end_time]
-        if removes:
-            missed += [removes[e] for e in removes.keys() & seen if removes[e].end_time < start]
+        while changes and changes[-1][0] < start:
+            _, elements, element = changes.pop()
+            elements.add(element)
+        seen = _collect_elements(read)
+        lacking = present - seen
+        missed = [adds[e] for e in lacking if removable_from.get(e, inf) > read.end_time]
+        missed += [removes[e] for e in absent & seen]
+        present -= {e for e in lacking if removable_from.get(e, inf) <= start}
         if missed:
-            yield read, min(missed, key=lambda update: (update.end_time, update.invoke.index))
+            oldest = min(missed, key=lambda update: (update.end_time, update.invoke.index))
+            oldest_missed[read.invoke.index] = oldest
+    stale = [read for read in reads if read.invoke.index in oldest_missed]
+    return [(read, oldest_missed[read.invoke.index]) for read in stale]
+
+
+def _collect_elements(read: Call) -> set[Hashable]:
+    integers = collect_distinct_integers(read.result) if read.invoke.value is None else None
+    return set(read_elements(read)) if integers is None else integers
 
 
 def _explain_missed_add(read: Call, add: Call, count: int) -> Violation:

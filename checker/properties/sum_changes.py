@@ -155,18 +155,19 @@ class _Comparison:
     def find_conflict(self) -> tuple[Amount, Amount] | None:
         """Return the first pair of reads that breaks the rule, if any."""
         for before, after, is_searched in self._select_pairs():
-            if before.excess != after.excess and not self._is_explained(before, after, is_searched):
+            if not self._is_explained(before, after, is_searched):
                 return before.read, after.read
         return None
 
     def _select_pairs(self) -> Iterator[tuple[_Read, _Read, bool]]:
-        """Yield the pairs to compare, and whether to search the subsets of their updates."""
+        """Yield pairs whose excesses differ, and whether to search the subsets of their updates."""
+        distances = (*NEAR_DISTANCES, *FAR_DISTANCES)
         levels: list[_Read] = []  # The last quiet read before each change of the excess.
         for read in self._reads:
             start = read.read.call.invoke.time
             finished = bisect_left(self._ends, start)
-            for distance in (*NEAR_DISTANCES, *FAR_DISTANCES):
-                if distance <= finished:
+            for distance in distances:
+                if distance <= finished and self._reads[finished - distance].excess != read.excess:
                     yield self._reads[finished - distance], read, distance in NEAR_DISTANCES
             if read.overlapping:
                 continue
@@ -175,7 +176,7 @@ class _Comparison:
                 continue
             for power in range(len(levels).bit_length()):
                 earlier = levels[-(2**power)]
-                if earlier.read.call.end_time < start:
+                if earlier.read.call.end_time < start and earlier.excess != read.excess:
                     yield earlier, read, True
             levels.append(read)
 
@@ -185,12 +186,14 @@ class _Comparison:
         amounts = [-n for i, n in before.overlapping.items() if i not in after.overlapping]
         amounts += after.overlapping.values()
         change = after.excess - before.excess
+        if change in amounts:  # Most often, one update explains it.
+            return True
         count = after.unknown_count
         lowest = self._unknown_drops[count] + sum(n for n in amounts if n < 0)
         highest = self._unknown_rises[count] + sum(n for n in amounts if n > 0)
         if not lowest <= change <= highest:
             return False
-        if not is_searched or len(amounts) > MAX_SEARCHED_OVERLAPS or change in amounts:
+        if not is_searched or len(amounts) > MAX_SEARCHED_OVERLAPS:
             return True
         return may_add_up(amounts, change) or may_add_up(amounts + self._unknown[:count], change)
 

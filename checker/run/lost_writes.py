@@ -26,6 +26,7 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.symptoms import CAUSE_FIELD
+from weaklink.checker.properties.per_key_base import collect_distinct_integers
 from weaklink.checker.run.convergence import LAG_REMEDY
 from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
 from weaklink.harness.base.durations import Nanos, format_duration
@@ -175,11 +176,12 @@ class LostWritesChecker:
                 _AnomalousElement(name, value, failed.get(value), [read_by_value[value]])
                 for value in sorted(observed - possible, key=repr)
             ]
+            repeats, stale_count = _scan_reads(key_reads, kept.values())
             duplicated += [
                 _AnomalousElement(name, value, acked.get(value), [read])
-                for value, read in _find_duplicates(key_reads)
+                for value, read in repeats.items()
             ]
-            stale_reads += _count_stale_reads(key_reads, kept.values())
+            stale_reads += stale_count
             acknowledged += len(kept)
             recovered += len((observed & possible) - acked.keys())
 
@@ -364,17 +366,31 @@ def _mention_stale_reads(result: CheckResult, count: int) -> CheckResult:
     return replace(result, data={**result.data, "stale_reads": count, "statement": statement})
 
 
-def _count_stale_reads(reads: Sequence[Call], acknowledged_adds: Iterable[Call]) -> int:
-    """Count the reads of one set that lack an element that was acknowledged before they began."""
+def _scan_reads(
+    reads: Sequence[Call], acknowledged_adds: Iterable[Call]
+) -> tuple[dict[Any, Call], int]:
+    """Examine every read of one set.
+
+    Returns:
+        Each element that a read returned more than once, with the first such read, and the number
+        of reads that lack an element that was acknowledged before they began.
+    """
     adds = sorted(acknowledged_adds, key=lambda add: add.end_time)
     times = [add.end_time for add in adds]
-    elements = [value_key(add.invoke.value) for add in adds]
-    count = 0
+    added = [value_key(add.invoke.value) for add in adds]
+    repeats: dict[Any, Call] = {}
+    stale_count = 0
     for read in reads:
-        expected = elements[: bisect_left(times, read.invoke.time)]
-        if not set(_element_keys(read)).issuperset(expected):
-            count += 1
-    return count
+        seen = collect_distinct_integers(read.result)
+        if seen is None:
+            counts = Counter(_element_keys(read))
+            for value, count in counts.items():
+                if count > 1:
+                    repeats.setdefault(value, read)
+            seen = set(counts)
+        if not seen.issuperset(added[: bisect_left(times, read.invoke.time)]):
+            stale_count += 1
+    return repeats, stale_count
 
 
 def _find_lagging_nodes(history: History, reads: Sequence[Call], removable: Set[Any]) -> set[str]:
@@ -394,16 +410,6 @@ def _find_lagging_nodes(history: History, reads: Sequence[Call], removable: Set[
 
 def _element_keys(read: Call) -> Any:
     return value_key(tuple(read.result or ()))
-
-
-def _find_duplicates(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
-    """Return each element that a read returned more than once, with the first such read."""
-    first: dict[Any, Call] = {}
-    for read in reads:
-        elements = _element_keys(read)
-        if len(set(elements)) < len(elements):
-            first |= {v: read for v, n in Counter(elements).items() if n > 1 and v not in first}
-    return first.items()
 
 
 def _explain_absent(
