@@ -181,7 +181,7 @@ def _conclude(plan: Plan, results: Sequence[RunResult], duration_s: float) -> Ru
     ]
     main = replace(main, episode_table=table, notes=(*main.notes, *errors))
     if not main.error:
-        save_revised_result(main, is_latest=True)
+        main = save_revised_result(main, is_latest=True)
     return main
 
 

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from weaklink.harness.base.run_notes import RunNote
     from weaklink.harness.history.history import History
     from weaklink.harness.results.checked_run import CheckedRun
+    from weaklink.harness.results.episode_table import EpisodeTable
     from weaklink.harness.results.job_status import JobStatus
 
 
@@ -38,6 +39,13 @@ def write_report(run: CheckedRun, *, plot_command: str = "") -> list[RunNote]:
     from weaklink.harness.report import run_report
 
     return run_report.write_report_files(run, plot_command)
+
+
+def locate_graphs(run: CheckedRun) -> EpisodeTable:
+    """Return a run's table of episodes, with the graph that its report has of each finding."""
+    from weaklink.harness.report import anomaly_files
+
+    return anomaly_files.locate_graphs(run)
 
 
 def write_harm_plot(run_dir: Path, history: History, check: str, anomaly: Anomaly) -> None:

@@ -6,9 +6,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.history import History
-from weaklink.harness.report.anomaly_files import write_anomaly_plots
+from weaklink.harness.report.anomaly_files import locate_graphs, write_anomaly_plots
 from weaklink.harness.report.extensions import ReportAdditions, get_report_extension
 from weaklink.harness.report.fault_bands import list_background_bands
 from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
@@ -30,7 +32,10 @@ def write_report_files(run: CheckedRun, plot_command: str) -> list[RunNote]:
         faults = list_background_bands(run.history)
     plots = []
     with errors.rendering("the anomalies"):
-        plots = write_anomaly_plots(run.directory, run.history, run.ranked_results, faults, errors)
+        plots = write_anomaly_plots(
+            run.directory, run.history, run.ranked_results, faults, errors, run.own_findings
+        )
+        run = replace(run, episode_table=locate_graphs(run))
 
     # 2. Collect the sections that only this kind of plan has.
     additions = ReportAdditions()

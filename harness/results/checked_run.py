@@ -18,7 +18,7 @@ from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.results.episode_table import EpisodeTable
+from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeTable
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
@@ -97,3 +97,9 @@ class CheckedRun(Struct, frozen=True):
     def anomalies(self) -> list[Anomaly]:
         """The anomalies of all checks, with those of the most important failure first."""
         return [anomaly for result in self.ranked_results.values() for anomaly in result.anomalies]
+
+    @property
+    def own_findings(self) -> list[EpisodeFinding]:
+        """The findings of the test that this run has shown, and not another of its runs."""
+        name = self.directory.resolve().name
+        return [finding for finding in self.episode_table.findings if finding.run in (name, "")]

@@ -16,6 +16,7 @@ from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.file_ownership import check_report_files
 from weaklink.harness.results.run_directory import (
     RESULTS_FILE,
@@ -61,18 +62,20 @@ def revoke_acceptance(result: RunResult) -> RunResult:
     """Return an accepted run as a failure that is not accepted, and update its saved files."""
     checks = {name: replace(check, accepted_reason="") for name, check in result.results.items()}
     revoked = replace(result, results=checks, accepted_reason="")
-    save_revised_result(revoked)
-    return revoked
+    return save_revised_result(revoked)
 
 
-def save_revised_result(result: RunResult, *, is_latest: bool = False) -> None:
+def save_revised_result(result: RunResult, *, is_latest: bool = False) -> RunResult:
     """Replace the results and the report of a run that has been saved, if it has.
 
     If the run `is_latest`, the links of that name point to it again.
+
+    Returns:
+        `result`, whose findings have the graphs of the new report.
     """
     run_dir = result.directory
     if run_dir is None:
-        return
+        return result
     try:
         write_json(run_dir / RESULTS_FILE, serialize_result(result))
         if is_latest:
@@ -81,8 +84,21 @@ def save_revised_result(result: RunResult, *, is_latest: bool = False) -> None:
         if run.results:  # Otherwise the page needs the user's checkers, and would lose its proof.
             hint = find_recording_hint(run_dir, run.plan, run.system.driver)
             report.write_report(replace(run, command=result.reproduce, recording_hint=hint))
+            result = _update_graphs(run_dir, result, report.locate_graphs(run))
     except Exception as error:  # As with a run's first report, this must not change the verdict.
         log_warning(f"{run_dir}: its files could not be brought up to date: {error}")
+    return result
+
+
+def _update_graphs(run_dir: Path, result: RunResult, located: EpisodeTable) -> RunResult:
+    """Return `result` with the graphs of the same findings in `located`, and save it that way."""
+    table = result.episode_table
+    pairs = zip(table.findings, located.findings, strict=True)
+    findings = tuple(replace(finding, graph=other.graph) for finding, other in pairs)
+    if findings != table.findings:
+        result = replace(result, episode_table=replace(table, findings=findings))
+        write_json(run_dir / RESULTS_FILE, serialize_result(result))
+    return result
 
 
 def can_add_recording(run_dir: Path) -> bool:

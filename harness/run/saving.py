@@ -20,7 +20,7 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check.accepted_failures import list_violation_signatures
 from weaklink.harness.check.finished_run import FinishedRun
-from weaklink.harness.interfaces.driver_kind import DriverCapabilities
+from weaklink.harness.interfaces.driver_kind import DriverCapabilities, DriverKind
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import choose_watched_focus
 from weaklink.harness.report.extensions import get_report_extension
@@ -137,8 +137,10 @@ class RunSaver:
         result = replace(result, directory=run_dir.path)
         if self._needs_report(result):
             plot = _should_plot(self._plan, self._options, result)
-            report_notes = _render_report(run_dir.path, run, check_results, result, plot=plot)
-            result = _with_notes(result, *report_notes)
+            checked = _as_checked_run(run_dir.path, run, check_results, result)
+            result = _with_notes(result, *_render_report(checked, run.test.driver.kind, plot=plot))
+            if checked.own_findings:
+                result = replace(result, episode_table=report.locate_graphs(checked))
         if result.exit_code == EXIT_OK or self._repeats_findings(result):
             run_dir.delete_node_data()
         return _save_results(run_dir, result)
@@ -247,39 +249,36 @@ def _save_recording(
     return record_simulated_run(run_dir, run, results, outcome.results, requested)
 
 
-def _render_report(
-    run_dir: Path,
-    run: FinishedRun,
-    results: Mapping[str, CheckResult],
-    outcome: RunResult,
-    *,
-    plot: bool,
-) -> list[RunNote]:
-    """Write the report, with plots if `plot`, and return notes about errors instead of raising.
+def _as_checked_run(
+    run_dir: Path, run: FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
+) -> CheckedRun:
+    """Return what a report shows, from the checkers' full `results` and the run's summary."""
+    return CheckedRun(
+        run_dir,
+        run.plan,
+        run.history,
+        results,
+        system=plan_info.describe_system(run.plan, run.test.driver.kind),
+        outcomes=outcome.results,
+        duration_s=outcome.duration_s,
+        command=outcome.reproduce,
+        notes=outcome.notes,
+        replay=outcome.replay,
+        changed_settings=outcome.changed_settings,
+        packages=outcome.packages,
+        performance=outcome.evidence.performance,
+        cell=outcome.cell,
+        accepted_reason=outcome.accepted_reason,
+        build=outcome.build,
+        episode_table=outcome.episode_table,
+    )
 
-    `results` are the checkers' full results, and `outcome` is the run's summary.
-    """
+
+def _render_report(run: CheckedRun, driver: DriverKind, *, plot: bool) -> list[RunNote]:
+    """Write the report, with plots if `plot`, and return notes about errors instead of raising."""
+    run_dir = run.directory
     try:
-        reported = CheckedRun(
-            run_dir,
-            run.plan,
-            run.history,
-            results,
-            system=plan_info.describe_system(run.plan, run.test.driver.kind),
-            outcomes=outcome.results,
-            duration_s=outcome.duration_s,
-            command=outcome.reproduce,
-            notes=outcome.notes,
-            replay=outcome.replay,
-            changed_settings=outcome.changed_settings,
-            packages=outcome.packages,
-            performance=outcome.evidence.performance,
-            cell=outcome.cell,
-            accepted_reason=outcome.accepted_reason,
-            build=outcome.build,
-            episode_table=outcome.episode_table,
-            recording_hint=find_recording_hint(run_dir, run.plan, run.test.driver.kind),
-        )
+        reported = replace(run, recording_hint=find_recording_hint(run_dir, run.plan, driver))
         plot_command = "" if plot else format_report_command(run_dir)
         write = partial(report.write_report, reported, plot_command=plot_command)
         return run_within_limits(default_budget(), write)

@@ -10,6 +10,7 @@ from msgspec import UNSET
 
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
+from weaklink.harness.analysis.fault_traffic import TimeSpan, find_main_periods
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.durations import Nanos, format_duration, format_time
 from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
@@ -31,10 +32,12 @@ from weaklink.harness.report.incidents.node_facts import (
 )
 from weaklink.harness.report.incidents.records import RunRecords
 from weaklink.harness.report.text.stacks import select_stacks
-from weaklink.nemesis.recorded.intervals import LEADING_ROLES
+from weaklink.nemesis.recorded.episodes import RecordedEpisode
+from weaklink.nemesis.recorded.intervals import LEADING_ROLES, find_fault_intervals
 from weaklink.nemesis.recorded.node_periods import get_period_at, get_service_name
 
 OUTAGE_PLOT = "outage"
+FAILOVER_PLOT = "failover"
 OUTAGE_CODES = frozenset(
     {
         FindingCode.CLIENT_STUCK,
@@ -83,17 +86,36 @@ def describe_outage(title: str, finding: Finding, records: RunRecords) -> Incide
     duration = finding.details.get("duration_ns")
     stuck_at = max(find_stuck_time(finding, history) or history.end_time, start)
     end = stuck_at if duration is None else start + duration
-    requests: dict[str, list[LedgerEntry]] = {node: [] for node in records.periods}
-    for request in get_ledger(history).requests:
-        if _is_during(request, start, end):
-            requests.setdefault(get_request_node(request), []).append(request)
-
     if label := _LABELS_OF_NODES.get(finding.code):
         nodes = list(finding.details.get("nodes", ()))
         marks = [IncidentMark(node, f"{node} {label}", start, end) for node in nodes]
     else:
         nodes = []
         marks = [IncidentMark("", f"the failure lasts {format_duration(end - start)}", start, end)]
+    key = finding.details["key"] if finding.code == FindingCode.KEY_UNAVAILABLE else None
+    description, tables = _examine_period(records, (start, end), stuck_at, nodes, key)
+    return Incident(OUTAGE_PLOT, title, description, nodes, marks, tables)
+
+
+def describe_missing_failover(title: str, visit: RecordedEpisode, records: RunRecords) -> Incident:
+    """Describe a visit during whose faults the other nodes served no update."""
+    periods = find_main_periods([visit], find_fault_intervals(records.history))
+    start, end = periods[0] if periods else (visit.start, visit.end)
+    mark = IncidentMark("", f"no failover for {format_duration(end - start)}", start, end)
+    last_moment = max(start, end - 1)  # At `end`, the faults have been healed.
+    description, tables = _examine_period(records, (start, end), last_moment, [], None)
+    return Incident(FAILOVER_PLOT, title, description, [], [mark], tables)
+
+
+def _examine_period(
+    records: RunRecords, period: TimeSpan, stuck_at: Nanos, nodes: Sequence[str], key: str | None
+) -> tuple[str, list[EvidenceTable]]:
+    """Return a description of an outage, and the tables of its evidence."""
+    start, end = period
+    requests: dict[str, list[LedgerEntry]] = {node: [] for node in records.periods}
+    for request in get_ledger(records.history).requests:
+        if _is_during(request, start, end):
+            requests.setdefault(get_request_node(request), []).append(request)
     servers = _list_servers(records, nodes)
     requests = {
         node: sent
@@ -105,13 +127,12 @@ def describe_outage(title: str, finding: Finding, records: RunRecords) -> Incide
         *_describe_leadership(records, servers, start, stuck_at),
     ]
     description = f"From {format_time(start)} to {format_time(end)}: {'; '.join(sentences)}."
-    key = finding.details["key"] if finding.code == FindingCode.KEY_UNAVAILABLE else None
     tables = [
         _tabulate_nodes(records, requests, nodes, stuck_at, key),
         _tabulate_messages(records, nodes, servers, start, stuck_at),
         *_quote_stacks(records, nodes),
     ]
-    return Incident(OUTAGE_PLOT, title, description, nodes, marks, tables)
+    return description, tables
 
 
 def _is_during(request: LedgerEntry, start: Nanos, end: Nanos) -> bool:

@@ -24,7 +24,12 @@ from weaklink.harness.report.incidents.node_facts import (
     describe_state_at,
     quote_lines,
 )
-from weaklink.harness.report.incidents.outages import OUTAGE_CODES, OUTAGE_PLOT, describe_outage
+from weaklink.harness.report.incidents.outages import (
+    FAILOVER_PLOT,
+    OUTAGE_CODES,
+    OUTAGE_PLOT,
+    describe_outage,
+)
 from weaklink.harness.report.incidents.records import RunRecords
 from weaklink.harness.report.text.markdown import remove_backticks
 from weaklink.harness.results.error_findings import find_crash_cause
@@ -32,7 +37,7 @@ from weaklink.harness.results.headlines import append_cause, capitalize_sentence
 from weaklink.harness.results.outcomes import INVARIANTS_CHECK
 
 NODES_PLOT = "nodes"
-INCIDENT_PLOTS = (CRASH_PLOT, OUTAGE_PLOT, STATES_PLOT, NODES_PLOT)
+INCIDENT_PLOTS = (CRASH_PLOT, OUTAGE_PLOT, FAILOVER_PLOT, STATES_PLOT, NODES_PLOT)
 MAX_EXCERPT_LINES = 12
 _STATE_CODES = (FindingCode.REPLICAS_DIVERGED, FindingCode.STATE_DIFFERS)
 
@@ -48,14 +53,31 @@ def has_incident(check: str, result: CheckResult) -> bool:
     return is_known or check in ("node-crashes", INVARIANTS_CHECK) or bool(result.log_excerpts)
 
 
+def name_incident(check: str, result: CheckResult) -> str:
+    """Return the name of the incident that `describe_incident` returns, without any records."""
+    code = result.findings[0].code
+    if check == "node-crashes" or code == ErrorCode.NODE_CRASHED:
+        return CRASH_PLOT
+    if code in OUTAGE_CODES:
+        return OUTAGE_PLOT
+    return STATES_PLOT if code in _STATE_CODES else NODES_PLOT
+
+
+def format_incident_title(result: CheckResult) -> str:
+    """Return what went wrong according to the first finding of a result."""
+    finding = result.findings[0]
+    headline = remove_backticks(result.summary or first_clause(finding.message))
+    return capitalize_sentence(append_cause(headline, find_crash_cause(finding.details)))
+
+
 def describe_incident(check: str, result: CheckResult, records: RunRecords) -> Incident:
     """Describe the first finding of a result for which `has_incident` is true."""
     finding = result.findings[0]
-    headline = remove_backticks(result.summary or first_clause(finding.message))
-    title = capitalize_sentence(append_cause(headline, find_crash_cause(finding.details)))
-    if check == "node-crashes" or finding.code == ErrorCode.NODE_CRASHED:
+    title = format_incident_title(result)
+    name = name_incident(check, result)
+    if name == CRASH_PLOT:
         return describe_crash(title, result.findings, records)
-    if finding.code in OUTAGE_CODES:
+    if name == OUTAGE_PLOT:
         return describe_outage(title, finding, records)
     if finding.code == FindingCode.REPLICAS_DIVERGED:
         return describe_divergence(title, finding, records)
