@@ -341,7 +341,7 @@ class ServiceCheck:
             return all(node in self.lost_nodes for node in failure.nodes)
         nodes = self._settings.nodes
         lost = [node for node in nodes if node in self.lost_nodes and node not in self.exempt_nodes]
-        return 2 * len(lost) >= len(nodes)
+        return 2 * len(lost) > len(nodes)
 
     def _classify_wait(self, failure: ServiceFailure) -> Wait:
         if failure.symptom is ServiceSymptom.NO_EFFECT:

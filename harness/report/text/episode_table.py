@@ -85,7 +85,9 @@ def format_table(table: EpisodeTable) -> list[str]:
 def describe_finding(finding: EpisodeFinding) -> str:
     """Return a finding's symptom and what happened, in one line."""
     name = finding.symptom.name
-    return sanitize_line(f"{name}: {finding.summary.removesuffix(f' ({name})')}")
+    start, parenthesis, label = finding.summary.rpartition(" (")
+    repeats_name = parenthesis and name.startswith(label.removesuffix(")"))
+    return sanitize_line(f"{name}: {start if repeats_name else finding.summary}")
 
 
 def describe_episodes(finding: EpisodeFinding) -> str:

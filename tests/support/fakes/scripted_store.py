@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from weaklink import StateMachineSystem, plugin
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.harness.interfaces.state_machine import (
@@ -138,10 +139,8 @@ def register_without_sequence(*, nodes: Any, rng: Random) -> Workload:
     return replace(workload, service_sequence=None, final_generator=None)
 
 
-def run_script(
-    script: StoreScript, *, has_baseline: bool = True, **keys: Any
-) -> tuple[RunResult, History]:
-    """Run a plan that restarts n2 as it reaches its time limit, unless `keys` change that."""
+def build_script_plan(script: StoreScript, *, has_baseline: bool = True, **keys: Any) -> BuiltPlan:
+    """Build a plan that restarts n2 as it reaches its time limit, unless `keys` change that."""
     ScriptedStore.script = script
     plan = {
         "name": "scripted",
@@ -153,8 +152,13 @@ def run_script(
         "concurrency": 6,
         "thresholds": {"reads_per_node": 0, "min_ok_ops": 1, "min_ok_ops_during_faults": 0},
     }
+    return load_built_plan(plan | keys)
+
+
+def run_script(script: StoreScript, **keys: Any) -> tuple[RunResult, History]:
+    """Run the plan of `build_script_plan` once."""
     histories = []
     options = RunOptions(
         findings_only=True, on_checked=lambda history, _: histories.append(history)
     )
-    return run_plan(load_built_plan(plan | keys), options), histories[0]
+    return run_plan(build_script_plan(script, **keys), options), histories[0]

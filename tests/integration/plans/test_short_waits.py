@@ -1,0 +1,94 @@
+"""A test is patient once: what has failed already gets a short wait, and hides nothing else."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.integration.plans.test_episode_series import list_verdicts
+from tests.integration.plans.test_episodes import CRASH, load_for
+from tests.support.fakes.scripted_store import StoreRequest, StoreScript, build_script_plan
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.symptoms import NO_RECOVERY, Promise
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.executors.series import run_test
+from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, START_TIMEOUT
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
+
+ONE_CLIENT = {"episode": "one-client", "fault": "none", "concurrency": 1}
+CRASH_EACH = CRASH | {"episode": "crash-each", "targets": {"one_of": ["n2", "n3"]}}
+FOREVER = float("inf")
+
+
+def run_series(script: StoreScript, *nemesis: Any) -> tuple[RunResult, list[RunResult]]:
+    """Return the result of a test, and those of its runs."""
+    runs = []
+
+    def execute(runnable: Any, options: RunOptions) -> RunResult:
+        runs.append(run_plan(runnable, options))
+        return runs[-1]
+
+    built = build_script_plan(script, nemesis=list(nemesis), time_limit="1ms")
+    return run_test(built, RunOptions(findings_only=True), execute), runs
+
+
+def measure_last_visit(run: RunResult) -> int:
+    return run.last_visit.end - run.last_visit.start
+
+
+@pytest.mark.quick
+def test_second_failure_to_recover_gets_a_short_wait_and_is_a_repetition() -> None:
+    result, (first, second) = run_series(load_for(FOREVER), CRASH, CRASH | {"episode": "again"})
+    assert measure_last_visit(first) > START_TIMEOUT
+    assert measure_last_visit(second) < 10 * SECOND
+    (finding,) = result.episode_table.findings
+    assert (finding.symptom, finding.episodes) == (NO_RECOVERY, ("crash", "again"))
+
+
+def test_known_failure_ends_its_episode_at_the_first_visit_that_repeats_it() -> None:
+    result, runs = run_series(load_for(FOREVER), CRASH, CRASH_EACH, CRASH | {"episode": "last"})
+    assert [run.last_visit.header.name for run in runs] == ["crash", "crash-each", "last"]
+    assert result.episode_table.unfinished == ()
+
+
+def test_known_outage_does_not_shorten_the_wait_for_a_slow_restart() -> None:
+    """The first cluster stops serving without a restart. On the second, n2 loads for 100 s."""
+    load = load_for(100)
+
+    def script(request: StoreRequest) -> Any:
+        is_stuck = not has_restarted_cluster() and request.op.time > SECOND
+        return "stuck" if is_stuck else load(request)
+
+    starts = []
+
+    def has_restarted_cluster() -> bool:
+        return len(starts) > 1
+
+    def execute(runnable: Any, options: RunOptions) -> RunResult:
+        starts.append(runnable)
+        return run_plan(runnable, options)
+
+    pause = {"episode": "pause", "fault": "pause", "targets": "n1", "duration": "2s"}
+    built = build_script_plan(script, nemesis=[pause, CRASH], time_limit="1ms")
+    table = run_test(built, RunOptions(findings_only=True), execute).episode_table
+    assert starts[1].short_waits.recovery < SERVICE_TIMEOUT
+    assert list_verdicts(table) == [("pause", Verdict.INVALID), ("crash", Verdict.VALID)]
+    assert table.rows[1].cells[Promise.RECOVERY].time_ns > 90 * SECOND
+
+
+def test_correct_store_that_restarts_in_100_seconds_passes() -> None:
+    result, runs = run_series(load_for(100), CRASH)
+    assert (result.exit_code, len(runs)) == (EXIT_OK, 1)
+
+
+def test_test_ends_if_nothing_works_with_one_client() -> None:
+    def stop_soon(request: StoreRequest) -> Any:
+        return request.op.time > SECOND // 2 and "broken"
+
+    result, runs = run_series(stop_soon, ONE_CLIENT | {"duration": "2s"}, CRASH)
+    assert (result.exit_code, len(runs)) == (EXIT_FAILED, 1)
+    assert result.episode_table.unfinished == ("crash",)
