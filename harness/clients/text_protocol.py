@@ -306,6 +306,8 @@ def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> di
     {'size': '5'}
     >>> _match_line("END", "VALUE k3 0 5", {})
     """
+    if "{" not in template:
+        return {} if line == template else None
     known = tuple(
         None if name and placeholders.get(name) is None else render_text(text, placeholders)
         for text, name in _list_placeholders(template)

@@ -292,7 +292,7 @@ class LiveClientPool:
                 client.timers.set(effect.name, effect.delay)
             elif isinstance(effect, CancelTimer):
                 client.timers.cancel(effect.name)
-            elif isinstance(effect, CompleteOp | RecordObservation):
+            elif isinstance(effect, (CompleteOp, RecordObservation)):
                 outputs.append(effect)
             else:
                 assert isinstance(effect, ReportState), (
@@ -381,6 +381,7 @@ class ExternalClientGateway:
         self._node = node
         self._addresses = addresses
         self._on_message = on_message
+        self._loop = asyncio.get_running_loop()
         self._sessions: dict[tuple[NodeId, bool], _GatewaySession] = {}
         self._spare_sessions: list[_GatewaySession] = []  # Only for slow-start clients.
         # By client and request ID.
@@ -398,12 +399,12 @@ class ExternalClientGateway:
             session = self._get_least_busy_session()
         else:
             session = self._get_session(client_id, pinned=message.pinned)
-        task = asyncio.create_task(self._handle_request(client_id, session, message))
-        self._op_tasks[client_id, message.request_id] = task
+        # This bypasses the loop's task factory, which only looks for the adapter's own tasks.
+        task = asyncio.Task(self._handle_request(client_id, session, message), loop=self._loop)
+        key = client_id, message.request_id
+        self._op_tasks[key] = task
         session.op_tasks.add(task)
-        task.add_done_callback(
-            lambda done: self._on_op_task_done(session, (client_id, message.request_id), done)
-        )
+        task.add_done_callback(partial(self._on_op_task_done, session, key))
 
     async def wait_connected(self) -> None:
         """Return immediately, because each client connects to the node on its first request."""

@@ -6,7 +6,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Collection
-from pathlib import Path
+from contextlib import suppress
 from typing import NamedTuple
 
 
@@ -22,9 +22,9 @@ class CpuTimes(NamedTuple):
 def read_cpu_times() -> CpuTimes:
     """Read the times of this process, and of the CPUs that it may use."""
     machine = (0, 0)
-    stat = Path("/proc/stat")
-    if sys.platform == "linux" and os.access(stat, os.R_OK):
-        machine = parse_proc_stat(stat.read_text(), os.sched_getaffinity(0))
+    if sys.platform == "linux":
+        with suppress(OSError), open("/proc/stat", "rb", buffering=0) as stat:
+            machine = parse_proc_stat(stat.read().decode(), os.sched_getaffinity(0))
     return CpuTimes(time.monotonic(), time.process_time(), *machine)
 
 

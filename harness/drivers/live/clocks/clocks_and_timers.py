@@ -9,7 +9,7 @@ the delta and period of a strobe. External programs read the same slots (see fak
 from __future__ import annotations
 
 import time
-from asyncio import AbstractEventLoop, TimerHandle
+from asyncio import AbstractEventLoop, BaseEventLoop, TimerHandle
 from collections.abc import Callable
 from pathlib import Path
 
@@ -160,6 +160,8 @@ class NamedTimers:
         self._clock = clock
         self._on_timer = on_timer
         self._timers: dict[str, _TimerState] = {}
+        # uvloop rounds a delay to the nearest millisecond. Rounding up avoids waking too early.
+        self._margin = 0 if isinstance(loop, BaseEventLoop) else MS // 2
 
     def set(self, name: str, delay: Nanos) -> None:
         """Fire `name` after `delay` nanoseconds, replacing any timer with that name."""
@@ -188,6 +190,8 @@ class NamedTimers:
         if timer.handle is not None:
             timer.handle.cancel()
         timer.armed_deadline = timer.deadline
+        if delay:
+            delay += self._margin
         timer.handle = self._loop.call_later(delay / SECOND, self._on_wakeup, name, timer)
 
     def _on_wakeup(self, name: str, timer: _TimerState) -> None:
@@ -204,7 +208,7 @@ class NamedTimers:
         now = self._clock.true_time()
         # The timer was postponed, or the loop woke early because it has millisecond resolution.
         if now < timer.deadline:
-            self._arm(name, timer, max(timer.deadline - now, MS))
+            self._arm(name, timer, max(timer.deadline - now, MS - self._margin))
             return
         timer.deadline = -1
         self._on_timer(name, self._clock.now())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -28,6 +29,8 @@ class DirectoryWatch:
         if hasattr(libc.LIBC, "inotify_init1"):
             with suppress(OSError):  # The user has too many watches.
                 self._fd = libc.call_libc("inotify_init1", os.O_NONBLOCK | os.O_CLOEXEC)
+                self._poller = select.poll()
+                self._poller.register(self._fd, select.POLLIN)
 
     def may_have_changed(self) -> bool:
         """Return False only if no file has been written since the previous call."""
@@ -36,10 +39,9 @@ class DirectoryWatch:
         if self._unwatched:
             self._unwatched = [path for path in self._unwatched if not self._try_to_watch(path)]
             return True
-        try:
-            os.read(self._fd, READ_BYTES)
-        except BlockingIOError:
+        if not self._poller.poll(0):
             return False
+        os.read(self._fd, READ_BYTES)
         return True
 
     def _try_to_watch(self, directory: Path) -> bool:

@@ -109,7 +109,7 @@ ProbeResult = tuple[bool, str]  # (is_available, detail)
 
 def search_path() -> str:
     """Return PATH, extended with the directories of sbin, Python and database packages."""
-    site = sysconfig.get_path("purelib")
+    site = _locate_site_packages()
     packaged = [
         directory
         for pattern in PACKAGE_BIN_GLOBS
@@ -119,6 +119,11 @@ def search_path() -> str:
     return os.pathsep.join(
         [os.environ.get("PATH", os.defpath), *SBIN_DIRECTORIES, python_bin, *packaged]
     )
+
+
+@functools.cache
+def _locate_site_packages() -> str:
+    return sysconfig.get_path("purelib")
 
 
 def python_path_variables(command: Sequence[str], *, has_cwd: bool = False) -> dict[str, str]:
