@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -68,7 +69,23 @@ def register_http_secrets(response: httpx.Response) -> None:
 
     These are new cookies, and the headers and JSON members whose names suggest a credential.
     """
-    for name, value in (*response.request.headers.multi_items(), *response.headers.multi_items()):
+    for headers in (response.request.headers, response.headers):
+        if _has_secret_name(tuple(headers.raw)):
+            _register_header_secrets(headers)
+    body = response.content
+    if body.lstrip().startswith(b"{"):
+        with suppress(ValueError, RecursionError):
+            register_named_secrets(json.loads(body))
+
+
+@lru_cache(256)  # The headers of a run's messages repeat.
+def _has_secret_name(headers: tuple[tuple[bytes, bytes], ...]) -> bool:
+    """Return whether any header is named like a credential, as Set-Cookie is."""
+    return any(is_secret_field(name.decode(errors="replace")) for name, _ in headers)
+
+
+def _register_header_secrets(headers: httpx.Headers) -> None:
+    for name, value in headers.multi_items():
         if name == "set-cookie":
             pair = value.partition(";")[0].strip()
             if is_short_session_cookie(pair):
@@ -78,10 +95,6 @@ def register_http_secrets(response: httpx.Response) -> None:
             register_captured_secret(cookie)
         elif name != "cookie" and is_secret_field(name):
             register_captured_secret(value.rpartition(" ")[2])  # Without a scheme such as Bearer.
-    body = response.content
-    if body.lstrip().startswith(b"{"):
-        with suppress(ValueError, RecursionError):
-            register_named_secrets(json.loads(body))
 
 
 @contextmanager

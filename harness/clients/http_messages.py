@@ -54,8 +54,9 @@ def build_request(
 ) -> httpx.Request:
     """Return a request to a path or an absolute URL. `body` is `json`, `data` or `content`."""
     content, content_type = _encode_body(**body)
-    head = _build_request_head(origin, method, url, headers, content_type, len(content))
-    return _CompleteRequest(method, head.url, head.headers, content)
+    resolved, root = _resolve_url(origin.base_url, url)
+    complete = _complete_headers(origin, method, root, headers, content_type, len(content))
+    return _CompleteRequest(method, resolved, complete, content)
 
 
 def _encode_body(json: Any = None, data: Any = None, content: bytes = b"") -> tuple[bytes, str]:
@@ -68,17 +69,17 @@ def _encode_body(json: Any = None, data: Any = None, content: bytes = b"") -> tu
     return content, ""
 
 
-class _RequestHead(Struct, frozen=True):
-    url: httpx.URL
-    headers: httpx.Headers
+@lru_cache(CACHED_HEADS)
+def _resolve_url(base: str, path: str) -> tuple[httpx.URL, str]:
+    """Return the URL of a request, and the part of it that comes before the path."""
+    url = httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
+    return url, f"{url.scheme}://{url.netloc.decode()}"
 
 
 @lru_cache(CACHED_HEADS)
-def _build_request_head(
+def _complete_headers(
     origin: Origin, method: str, url: str, headers: HeaderPairs, content_type: str, size: int
-) -> _RequestHead:
-    if not urlsplit(url).scheme:
-        url = f"{origin.base_url}/{url.lstrip('/')}"
+) -> httpx.Headers:
     common = httpx.Headers(origin.headers)
     request = httpx.Request(method, url, headers=common, content=bytes(size))
     if content_type:
@@ -86,7 +87,7 @@ def _build_request_head(
     if origin.advertised_address and request.url.port and "host" not in common:
         request.headers["Host"] = f"{origin.advertised_address}:{request.url.port}"
     request.headers.update(headers)
-    return _RequestHead(request.url, request.headers)
+    return request.headers
 
 
 class EncodedRequest(Struct, frozen=True):
@@ -99,23 +100,30 @@ class EncodedRequest(Struct, frozen=True):
 def encode_request(request: httpx.Request) -> EncodedRequest:
     """Encode a request, or raise h11.LocalProtocolError if it is malformed."""
     body = request.content
-    before, after, keeps_alive = _frame_request_body(
-        request.method, request.url.raw_path, tuple(request.headers.raw), len(body)
+    before, after, keeps_alive = _frame_request(
+        request.method, tuple(request.headers.raw), len(body)
     )
-    return EncodedRequest(before + body + after, keeps_alive)
+    parts = (request.method.encode(), b" ", request.url.raw_path, before, body, after)
+    return EncodedRequest(b"".join(parts), keeps_alive)
 
 
 @lru_cache(CACHED_HEADS)
-def _frame_request_body(
-    method: str, target: bytes, headers: tuple[tuple[bytes, bytes], ...], size: int
+def _frame_request(
+    method: str, headers: tuple[tuple[bytes, bytes], ...], size: int
 ) -> tuple[bytes, bytes, bool]:
-    """Return the bytes before and after a body of `size`, and whether the connection stays open."""
+    """Encode a request, except for its method, its path and its body of `size`.
+
+    Returns:
+        The bytes between the path and the body, those after the body, and whether the connection
+        stays open.
+    """
     protocol = h11.Connection(h11.CLIENT)
-    data = protocol.send(h11.Request(method=method, target=target, headers=list(headers)))
+    data = protocol.send(h11.Request(method=method, target="/", headers=list(headers)))
     if size:
         data += protocol.send(h11.Data(data=bytes(size)))
     data += protocol.send(h11.EndOfMessage())
-    before, _, rest = data.partition(b"\0")  # A valid head has no zero byte.
+    _, _, after_path = data.partition(b"/")
+    before, _, rest = after_path.partition(b"\0")  # A valid head has no zero byte.
     return before, rest.lstrip(b"\0"), protocol.our_state is h11.DONE
 
 

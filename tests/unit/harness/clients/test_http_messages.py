@@ -42,6 +42,7 @@ def test_a_request_is_as_httpx_builds_it(method: str, body: dict[str, Any]) -> N
 def test_messages_with_the_same_head_keep_their_own_bodies_and_headers() -> None:
     first, second = (build_request(ORIGIN, "PUT", "/k", (), json=value) for value in (1, 2))
     first.headers["Cookie"] = "a=b"
+    assert encode_request(first).data.startswith(b"PUT /k HTTP/1.1\r\nHost: 127.0.0.1\r\n")
     assert encode_request(first).data.endswith(b"Cookie: a=b\r\n\r\n1")
     assert encode_request(second).data.endswith(b"application/json\r\n\r\n2")
     for body in (b"1", b"2"):
