@@ -148,6 +148,8 @@ def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False)
 
 
 def _judge_failover(outcome: EpisodeEnd) -> EpisodeCell | None:
+    if outcome.failover is FailoverOutcome.SERVED and outcome.failover_time is None:
+        return EpisodeCell(Verdict.VALID, ("served",))  # Nothing shows that a node took over.
     if outcome.failover is FailoverOutcome.SERVED:
         return EpisodeCell(Verdict.VALID, time_ns=outcome.failover_time)
     if outcome.failover is FailoverOutcome.UNSERVED:

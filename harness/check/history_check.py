@@ -62,6 +62,7 @@ from weaklink.harness.history.micro_op_text import is_plain_op
 from weaklink.harness.history.op import INVOKE, OK
 from weaklink.harness.importers.import_assumptions import describe_assumptions
 from weaklink.harness.results import history_loader
+from weaklink.harness.results.run_directory import REPORT_FILE
 from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 T = TypeVar("T")
@@ -260,25 +261,25 @@ class HistoryCheck:
             OUTPUT_SUFFIXES,
             write_anomaly_plots,
         )
-        from weaklink.harness.report.page.run_page import PAGE_FILE, write_history_page
+        from weaklink.harness.report.page.run_page import write_history_page
         from weaklink.harness.report.text.warnings import RenderErrorLog
         from weaklink.harness.results.file_ownership import replacing_files
 
         directory = self.choose_plot_directory(plot_dir)
         ensure_inside(plot_dir, directory, directory / ANOMALIES_DIR)
-        patterns = [PAGE_FILE, *(f"{ANOMALIES_DIR}/*{suffix}" for suffix in OUTPUT_SUFFIXES)]
+        patterns = [REPORT_FILE, *(f"{ANOMALIES_DIR}/*{suffix}" for suffix in OUTPUT_SUFFIXES)]
         notes = RenderErrorLog()
         faults = find_faults_and_tenures(self.history)
         results = {self.checker_name: self.result}
         try:
             with replacing_files(directory, patterns):
-                (directory / PAGE_FILE).unlink(missing_ok=True)
+                (directory / REPORT_FILE).unlink(missing_ok=True)
                 plots = write_anomaly_plots(directory, self.history, results, faults, notes)
                 files = [path for _, path in plots]
                 if self.result.anomalies:
-                    with notes.rendering(PAGE_FILE):
+                    with notes.rendering(REPORT_FILE):
                         write_history_page(directory, self.history, results, plots)
-                        files.append(directory / PAGE_FILE)
+                        files.append(directory / REPORT_FILE)
         except OSError as error:
             raise UserError(f"--plot-dir: {directory}: {error.strerror or error}") from error
         return files, notes.messages

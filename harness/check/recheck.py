@@ -35,6 +35,7 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.seeded_bugs import without_bug
 from weaklink.harness.check import run_gaps
 from weaklink.harness.check.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
+from weaklink.harness.check.episode_verdicts import tabulate_run
 from weaklink.harness.check.run_checks import checkers_for_partial_run
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind
@@ -57,6 +58,7 @@ from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_directory import PLAN_FILE, RESULTS_FILE, StoredRun, load_run
 from weaklink.harness.results.run_evidence import RunEvidence
 from weaklink.harness.results.saved_exits import SavedExits, load_exits
+from weaklink.harness.results.saved_table import place_finding, verify_table
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.systems import get_system_traits
 
@@ -176,7 +178,24 @@ def _recheck(
     results = fresh | copied | kept
     warnings = [_describe_kept_verdict(name, fresh[name]) for name in kept]
     warnings += map(str, note_omissions(results))
-    return _with_results(unchecked, results, *warnings)
+    return _tabulate_again(_with_results(unchecked, results, *warnings))
+
+
+def _tabulate_again(run: CheckedRun) -> CheckedRun:
+    """Return a run with the table of its new verdicts, unless its saved one covers other runs."""
+    saved = run.episode_table
+    if len(saved.runs) > 1:
+        return run
+    table = tabulate_run(run.plan, run.history, run.results, run.outcomes)
+    graphs = {(each.symptom, each.summary): each.graph for each in saved.findings}
+    findings = []
+    for finding in table.findings:
+        graph = graphs.get((finding.symptom, finding.summary), "")
+        findings.append(place_finding(replace(finding, graph=graph), run.directory))
+    table = replace(table, findings=tuple(findings), main_run=saved.main_run)
+    if saved:  # The test may have had episodes that this run's plan lacks, or other runs for them.
+        table = replace(table, unfinished=saved.unfinished, runs=saved.runs)
+    return replace(run, episode_table=table)
 
 
 def _judge_exits_again(
@@ -226,7 +245,7 @@ def _restore_run(run_dir: Path, run: StoredRun) -> CheckedRun:
         cell=saved.cell,
         accepted_reason=saved.accepted_reason,
         build=saved.build,
-        episode_table=saved.episode_table,
+        episode_table=verify_table(saved.episode_table, run_dir),
     )
 
 

@@ -165,7 +165,8 @@ def format_findings(table: EpisodeTable, runs_dir: Path | None) -> list[str]:
         if runs_dir and finding.graph:
             graph = str(runs_dir / finding.run / finding.graph)
         fields = {"Seen in": describe_episodes(finding), "Graph": graph, "Again": finding.command}
-        details = [*finding.details, *wrap(finding.remedy, TEXT_WIDTH), *format_fields(fields)]
+        texts = [*finding.details, *wrap(finding.remedy, TEXT_WIDTH)]
+        details = [*map(strip_control_chars, texts), *format_fields(fields)]
         lines.append(f"{number}. {capitalize_sentence(describe_finding(finding))}")
         lines += [f"   {line}" for line in details]
         lines.append("")

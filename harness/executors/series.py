@@ -22,7 +22,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.episode_table import EpisodeTable, merge_tables
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention, RunOptions
-from weaklink.harness.run.saved_report import save_revised_result
+from weaklink.harness.run.saved_report import save_test_result
 from weaklink.harness.run.series import (
     choose_main_run,
     list_episode_names,
@@ -174,14 +174,15 @@ def _conclude(plan: Plan, results: Sequence[RunResult], duration_s: float) -> Ru
     table = merge_tables(tables, _list_unfinished(names, tables))
     rows = sorted(table.rows, key=lambda row: names.index(row.name))
     table = replace(table, rows=tuple(rows), duration_s=round(duration_s, 3))
+    others = [result for result in in_order if result is not main]
     errors = [
         RunNote(NoteCode.OTHER_RUN_FAILED, f"another cluster had an error: {result.summary}")
-        for result in in_order
-        if result.error and result is not main
+        for result in others
+        if result.error
     ]
     main = replace(main, episode_table=table, notes=(*main.notes, *errors))
     if not main.error:
-        main = save_revised_result(main, is_latest=True)
+        main = save_test_result(main, others)
     return main
 
 

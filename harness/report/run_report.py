@@ -13,10 +13,12 @@ from weaklink.harness.history.history import History
 from weaklink.harness.report.anomaly_files import locate_graphs, write_anomaly_plots
 from weaklink.harness.report.extensions import ReportAdditions, get_report_extension
 from weaklink.harness.report.fault_bands import list_background_bands
-from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
+from weaklink.harness.report.page.run_page import write_run_page
 from weaklink.harness.report.text.failure_report import MARKDOWN_FILE, write_failure_report
 from weaklink.harness.report.text.warnings import RenderErrorLog
 from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.outcomes import omit_early_end
+from weaklink.harness.results.run_directory import REPORT_FILE
 from weaklink.nemesis.recorded.intervals import FaultInterval
 
 _Plotter = Callable[[Path, History, Sequence[FaultInterval]], None]
@@ -25,6 +27,8 @@ _Plotter = Callable[[Path, History, Sequence[FaultInterval]], None]
 def write_report_files(run: CheckedRun, plot_command: str) -> list[RunNote]:
     """Write each file of a run's report, even if an earlier one fails; see `write_report`."""
     errors = RenderErrorLog()
+    if run.episode_table.has_other_runs:
+        run = replace(run, outcomes=omit_early_end(run.outcomes))
 
     # 1. Plot each anomaly in front of the faults that were active.
     faults: Sequence[FaultInterval] = ()
@@ -52,7 +56,7 @@ def write_report_files(run: CheckedRun, plot_command: str) -> list[RunNote]:
         plots += _plot_whole_run(run, faults, errors)
 
     # 5. Write the page, which links to all of this and says what is missing.
-    with errors.rendering(PAGE_FILE):
+    with errors.rendering(REPORT_FILE):
         write_run_page(
             run,
             additions,

@@ -102,4 +102,4 @@ class CheckedRun(Struct, frozen=True):
     def own_findings(self) -> list[EpisodeFinding]:
         """The findings of the test that this run has shown, and not another of its runs."""
         name = self.directory.resolve().name
-        return [finding for finding in self.episode_table.findings if finding.run in (name, "")]
+        return [finding for finding in self.episode_table.findings if finding.run == name]

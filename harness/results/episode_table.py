@@ -146,6 +146,7 @@ class EpisodeTable(Struct, frozen=True):
         runs: The names of the directories of the test's runs, if they were saved.
         ops: The number of client operations in all of them.
         duration_s: The wall-clock duration of the test, if it had several runs.
+        main_run: The name of the directory of the test's main run, if that is another run.
     """
 
     rows: tuple[EpisodeRow, ...] = ()
@@ -154,9 +155,15 @@ class EpisodeTable(Struct, frozen=True):
     runs: tuple[str, ...] = ()
     ops: int = 0
     duration_s: float | None = None
+    main_run: str = ""
 
     def __bool__(self) -> bool:
         return bool(self.rows or self.findings or self.unfinished)
+
+    @property
+    def has_other_runs(self) -> bool:
+        """Whether the test had more runs than the one that has this table."""
+        return len(self.runs) > 1 or bool(self.main_run)
 
     def only_repeats(self, earlier: Sequence[EpisodeFinding]) -> bool:
         """Return whether the table has findings, and each repeats one of `earlier`."""

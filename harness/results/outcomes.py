@@ -12,7 +12,7 @@ from weaklink.checker.interface import CheckResult, Detail, LogExcerpt, Verdict,
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.checker.proof.findings import Finding, list_remedies
-from weaklink.checker.proof.gaps import Gap
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
@@ -125,6 +125,29 @@ def compare_all_with_expected(
         )
         for name, result in _separate_gaps_from_violations(results).items()
     }
+
+
+def omit_early_end(outcomes: Mapping[str, CheckOutcome]) -> Mapping[str, CheckOutcome]:
+    """Return the outcomes of a failed run without the gap of episodes that other runs have.
+
+    Those of any other run are unchanged, because the gap may be why it did not pass.
+    """
+    coverage = outcomes.get("coverage")
+    if coverage is None or all(outcome.exit_code != EXIT_FAILED for outcome in outcomes.values()):
+        return outcomes
+    gaps = tuple(gap for gap in coverage.gaps if gap.code != GapCode.RUN_NOT_FINISHED)
+    if gaps == coverage.gaps:
+        return outcomes
+    findings = tuple(each for each in coverage.findings if each.code != GapCode.RUN_NOT_FINISHED)
+    remainder = replace(
+        coverage,
+        verdict=coverage.verdict if findings else Verdict.VALID,
+        message="; ".join(map(str, findings)) or None,
+        summary="",
+        findings=findings,
+        gaps=gaps,
+    )
+    return {**outcomes, "coverage": remainder}
 
 
 def _excuse_missing_violations(

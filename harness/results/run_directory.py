@@ -56,6 +56,7 @@ HISTORY_FILE = "history.jsonl"
 RESULTS_FILE = "results.json"
 PLAN_FILE = "plan.yaml"
 SHRUNK_PLAN_FILE = "shrunk.yaml"  # The shrunk plan, in the original run's directory.
+REPORT_FILE = "report.html"
 SEQUENCE_PLOT_FILE = "sequence.svg"
 FAILURE_REPORT_FILE = "failure.md"
 FAILURE_JSON_FILE = "failure.json"

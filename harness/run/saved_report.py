@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -16,9 +17,10 @@ from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.results.checked_run import CheckedRun
-from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.file_ownership import check_report_files
+from weaklink.harness.results.repro_command import format_report_command
 from weaklink.harness.results.run_directory import (
+    REPORT_FILE,
     RESULTS_FILE,
     link_latest,
     load_saved_plan,
@@ -62,16 +64,31 @@ def revoke_acceptance(result: RunResult) -> RunResult:
     """Return an accepted run as a failure that is not accepted, and update its saved files."""
     checks = {name: replace(check, accepted_reason="") for name, check in result.results.items()}
     revoked = replace(result, results=checks, accepted_reason="")
-    return save_revised_result(revoked)
+    return _save_revised_result(revoked)
 
 
-def save_revised_result(result: RunResult, *, is_latest: bool = False) -> RunResult:
-    """Replace the results and the report of a run that has been saved, if it has.
-
-    If the run `is_latest`, the links of that name point to it again.
+def save_test_result(main: RunResult, others: Iterable[RunResult]) -> RunResult:
+    """Save the main run of a test with the table of all runs, and make the others point to it.
 
     Returns:
-        `result`, whose findings have the graphs of the new report.
+        `main`, whose findings have the graphs of its new report.
+    """
+    if main.directory is None:
+        return main
+    for other in others:
+        if other.directory and not other.error:
+            table = replace(other.episode_table, unfinished=(), main_run=main.directory.name)
+            has_report = (other.directory / REPORT_FILE).exists()
+            _save_revised_result(replace(other, episode_table=table), with_report=has_report)
+    return _save_revised_result(main, is_latest=True)
+
+
+def _save_revised_result(
+    result: RunResult, *, with_report: bool = True, is_latest: bool = False
+) -> RunResult:
+    """Replace the results of a run that has been saved, if it has, and also its report.
+
+    If the run `is_latest`, the links of that name point to it again.
     """
     run_dir = result.directory
     if run_dir is None:
@@ -80,23 +97,29 @@ def save_revised_result(result: RunResult, *, is_latest: bool = False) -> RunRes
         write_json(run_dir / RESULTS_FILE, serialize_result(result))
         if is_latest:
             link_latest(run_dir)
-        run = recheck_run(run_dir)
-        if run.results:  # Otherwise the page needs the user's checkers, and would lose its proof.
-            hint = find_recording_hint(run_dir, run.plan, run.system.driver)
-            report.write_report(replace(run, command=result.reproduce, recording_hint=hint))
-            result = _update_graphs(run_dir, result, report.locate_graphs(run))
+        if with_report:
+            result = _revise_report(run_dir, result)
     except Exception as error:  # As with a run's first report, this must not change the verdict.
         log_warning(f"{run_dir}: its files could not be brought up to date: {error}")
     return result
 
 
-def _update_graphs(run_dir: Path, result: RunResult, located: EpisodeTable) -> RunResult:
-    """Return `result` with the graphs of the same findings in `located`, and save it that way."""
-    table = result.episode_table
-    pairs = zip(table.findings, located.findings, strict=True)
-    findings = tuple(replace(finding, graph=other.graph) for finding, other in pairs)
-    if findings != table.findings:
-        result = replace(result, episode_table=replace(table, findings=findings))
+def _revise_report(run_dir: Path, result: RunResult) -> RunResult:
+    """Write a run's report again, and return `result` with the graphs of that report."""
+    run = recheck_run(run_dir)
+    if not run.results:  # The page needs the user's checkers, and would lose its proof.
+        return result
+    run = replace(
+        run,
+        command=result.reproduce,
+        episode_table=result.episode_table,
+        recording_hint=find_recording_hint(run_dir, run.plan, run.system.driver),
+    )
+    has_plots = (run_dir / "timeline.svg").exists()
+    report.write_report(run, plot_command="" if has_plots else format_report_command(run_dir))
+    table = report.locate_graphs(run)
+    if table != result.episode_table:
+        result = replace(result, episode_table=table)
         write_json(run_dir / RESULTS_FILE, serialize_result(result))
     return result
 
@@ -136,7 +159,7 @@ def _ensure_report_writable(run_dir: Path) -> None:
     ]
     ensure_inside(run_dir, *report_files)
     check_report_files(run_dir)
-    page = run_dir / "report.html"
+    page = run_dir / REPORT_FILE
     is_new = not page.exists()
     try:
         page.open("a").close()

@@ -14,9 +14,10 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.page.page_data import PageData
-from weaklink.harness.report.page.run_page import PAGE_FILE, write_run_page
+from weaklink.harness.report.page.run_page import write_run_page
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import compare_all_with_expected
+from weaklink.harness.results.run_directory import REPORT_FILE
 
 HOSTILE_TEXT = "</script><img src=x onerror=alert(1)>\"'<!--<script>\u2028 &amp; ü ∀"
 PLAN = Plan(name="example", system=ComponentSpec("raft"), workload=ComponentSpec("register"))
@@ -40,7 +41,7 @@ def write_page(
         command="weaklink run example",
     )
     write_run_page(run, ReportAdditions())
-    return run_dir / PAGE_FILE
+    return run_dir / REPORT_FILE
 
 
 def read_page_data(page: Path) -> PageData:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from textwrap import wrap
 from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
@@ -14,6 +17,7 @@ from weaklink.harness.check.recheck import recheck_with_evidence
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run
 from weaklink.harness.cli.layout import (
+    TEXT_WIDTH,
     format_fields,
     format_status_line,
     print_indented,
@@ -22,14 +26,18 @@ from weaklink.harness.cli.layout import (
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.publishing.reports import write_index
 from weaklink.harness.publishing.web_browser import start_browser
+from weaklink.harness.report.text.episode_overview import describe_scope
+from weaklink.harness.report.text.episode_table import format_table
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.lookup import (
     find_results_directory,
     find_run_directory,
     is_in_results_directory,
 )
+from weaklink.harness.results.outcomes import omit_early_end
 from weaklink.harness.results.repro_command import format_replay_command
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.saved_table import get_runs_directory
 from weaklink.harness.run.saved_report import can_add_recording, rewrite_report
 
 
@@ -124,7 +132,11 @@ def check_saved_run(
     def serialize(checked: CheckedRun, evidence: RunEvidence) -> dict[str, Any]:
         plan = checked.plan
         driver = checked.system.driver
-        return serialize_run(plan, driver, run_dir, checked.outcomes, evidence, checked.exit_code)
+        exit_code = checked.exit_code
+        document = serialize_run(plan, driver, run_dir, checked.outcomes, evidence, exit_code)
+        if checked.episode_table:
+            document["episode_table"] = checked.episode_table
+        return document
 
     def announce(verdicts: CheckedRun) -> None:
         if not verdicts.outcomes:
@@ -148,8 +160,26 @@ def check_saved_run(
     if exit_code == EXIT_OK and is_quiet():
         return exit_code
     plan = rechecked.plan
-    lines = summary.format_checks(rechecked.outcomes, evidence)
+    lines = _format_episodes(rechecked)
+    outcomes = rechecked.outcomes
+    if rechecked.episode_table.has_other_runs:
+        outcomes = omit_early_end(outcomes)
+        gaps = tuple(gap for outcome in outcomes.values() for gap in outcome.gaps)
+        evidence = replace(evidence, gaps=gaps)
+    lines += summary.format_checks(outcomes, evidence)
     lines += [f"Note: {note}" for note in rechecked.warnings]
     lines += ["", *format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
     print_indented(lines)
     return exit_code
+
+
+def _format_episodes(run: CheckedRun) -> list[str]:
+    """Format the table of a run's episodes and its findings, or return [] if it has none."""
+    table = run.episode_table
+    if not table.rows:
+        return []
+    runs_dir = get_runs_directory(run.directory)
+    lines = [*format_table(table), *summary.format_findings(table, runs_dir)]
+    if scope := describe_scope(table):
+        lines += [*wrap(scope, TEXT_WIDTH), ""]
+    return lines

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.text import join_truncated, pluralize, sanitize_line
 from weaklink.harness.history.formatting import format_unquoted
@@ -27,6 +28,7 @@ from weaklink.harness.recording.recording import RECORDING_FILE
 from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, ELEMENTS_PLOT, MAX_PLOTS
 from weaklink.harness.report.extensions import ReportAdditions
 from weaklink.harness.report.fault_bands import list_display_events, list_fault_bands
+from weaklink.harness.report.finding_evidence import find_anomaly
 from weaklink.harness.report.incidents.divergence import STATES_PLOT
 from weaklink.harness.report.page.anomaly_panel import (
     AnomalyPanel,
@@ -42,6 +44,7 @@ from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.swimlanes import count_observations, index_calls, list_observations
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.text.coverage_table import is_number_column, list_coverage_cells
+from weaklink.harness.report.text.episode_overview import build_overview
 from weaklink.harness.report.text.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.text.failure_report import FailureReport, ShrinkSummary
 from weaklink.harness.report.text.fault_table import (
@@ -64,10 +67,9 @@ from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.headlines import describe_outcome
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.repro_command import format_replay_command
-from weaklink.harness.results.run_directory import safe_read_bytes
+from weaklink.harness.results.run_directory import REPORT_FILE, safe_read_bytes
 from weaklink.nemesis.recorded.episodes import find_episodes
 
-PAGE_FILE = "report.html"
 VIEWER_DIR = Path(__file__).with_name("viewer")
 MAX_FAULTS = 300  # In the table of faults.
 _SHRINK_MARKER = "<!--shrinking-->"  # On both sides of the link that `link_shrunk_run` sets.
@@ -120,6 +122,7 @@ def write_run_page(
     if evidence.coverage.rows:
         evidence_rows.pop("faults", None)  # The table has them.
 
+    overview = build_overview(run.episode_table, run.directory)
     cell_suffix = f" ({sanitize_line(format_cell(run.cell))})" if run.cell else ""
     details = {
         "name": plan.name + cell_suffix,
@@ -140,6 +143,8 @@ def write_run_page(
         "saved_as": quote(os.fsencode("/".join(run.directory.resolve().parts[-2:]))),
         "command": run.command,
         "replay_command": format_replay_command(run.directory),
+        "episodes": overview if overview.rows else None,
+        "finding_addresses": _list_finding_addresses(run),
         "tabs": additions.tabs,
         "explanations": additions.explanations,
         "log_excerpts": [item for outcome in outcomes.values() for item in outcome.log_excerpts],
@@ -201,7 +206,7 @@ def link_shrunk_run(run_dir: Path, summary: ShrinkSummary) -> None:
         UserError: If the page cannot be read.
         OSError: If it cannot be written.
     """
-    path = run_dir / PAGE_FILE
+    path = run_dir / REPORT_FILE
     if not path.exists():
         return
     parts = safe_read_bytes(path).decode(errors="replace").split(_SHRINK_MARKER)
@@ -219,7 +224,7 @@ def _format_shrink_link(run_dir: Path, summary: ShrinkSummary | None) -> Markup:
     else:
         other_run = summary.original_run
         text = "The run before shrinking"
-    link = Markup('<a href="../{}/{}">{}</a>').format(quote(other_run), PAGE_FILE, text)
+    link = Markup('<a href="../{}/{}">{}</a>').format(quote(other_run), REPORT_FILE, text)
     return marker + link + marker
 
 
@@ -236,20 +241,45 @@ def _build_panels(
     outcomes: Mapping[str, CheckOutcome],
 ) -> list[AnomalyPanel]:
     """Describe the anomalies that have a plot, and each other violation or unexpected verdict."""
-    failures = primary_failures(outcomes)
     panels = []
+    for name, anomaly in _list_panel_subjects(results, outcomes):
+        if anomaly:
+            title = format_anomaly_title(name, anomaly)
+            panels.append(build_anomaly_panel(title, anomaly, calls, history))
+        else:
+            title = describe_outcome(name, outcomes[name])
+            panels.append(build_failure_panel(title, results[name], history, outcomes[name].remedy))
+    return panels
+
+
+def _list_panel_subjects(
+    results: Mapping[str, CheckResult], outcomes: Mapping[str, CheckOutcome]
+) -> Iterator[tuple[str, Anomaly | None]]:
+    """Yield the check of each panel, and its anomaly if it has one."""
+    failures = primary_failures(outcomes)
     remaining = MAX_PLOTS
     for name, result in results.items():
         is_invalid = result.verdict == Verdict.INVALID
         if is_invalid and result.anomalies:
             for anomaly in result.anomalies[:remaining]:
-                title = format_anomaly_title(name, anomaly)
-                panels.append(build_anomaly_panel(title, anomaly, calls, history))
+                yield name, anomaly
                 remaining -= 1
         elif name in failures or (is_invalid and name in outcomes):
-            title = describe_outcome(name, outcomes[name])
-            panels.append(build_failure_panel(title, result, history, outcomes[name].remedy))
-    return panels
+            yield name, None
+
+
+def _list_finding_addresses(run: CheckedRun) -> dict[int, str]:
+    """Return the address of the panel of each of the run's own findings, by its number."""
+    if run.error:  # Its panel comes first, and shifts the others.
+        return {}
+    subjects = list(_list_panel_subjects(run.ranked_results, run.outcomes))
+    addresses = {}
+    for number, finding in enumerate(run.episode_table.findings, 1):
+        if finding in run.own_findings and finding.check in run.results:
+            subject = finding.check, find_anomaly(finding, run.results[finding.check])
+            if subject in subjects:
+                addresses[number] = f"#tab=timeline&anomaly={subjects.index(subject) + 1}"
+    return addresses
 
 
 def _write_page(
@@ -289,10 +319,10 @@ def _write_page(
         opens_on_charts=bool(plots) and plots[0][1].stem in (ELEMENTS_PLOT, STATES_PLOT),
         run=run,
     )
-    write_atomic(directory / PAGE_FILE, html)
+    write_atomic(directory / REPORT_FILE, html)
     if (directory / ANOMALIES_DIR).is_dir():
         redirect = environment.get_template("redirect.html.j2")
-        html = redirect.render(style=Markup(read_stylesheet()), target=f"../{PAGE_FILE}")
+        html = redirect.render(style=Markup(read_stylesheet()), target=f"../{REPORT_FILE}")
         write_atomic(directory / ANOMALIES_DIR / "index.html", html)
 
 
@@ -330,7 +360,7 @@ def _list_run_facts(run: CheckedRun) -> list[tuple[str, str]]:
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(faults)) or "none"),
-        *([("episodes", f"{len(find_episodes(history)):,}")] if plan.has_episodes else []),
+        *([("visits", f"{len(find_episodes(history)):,}")] if plan.has_episodes else []),
         ("operations", f"{len(history.calls):,}"),
         *count_observations(list_observations(history.ops)),
         ("run duration", format_duration(history.end_time)),

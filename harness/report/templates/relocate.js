@@ -15,6 +15,9 @@
     for (const link of document.querySelectorAll('a[href^="../"]')) {
       link.href = new URL(link.getAttribute("href"), directory).href;
     }
+    for (const image of document.querySelectorAll('img[src^="../"]')) {
+      image.src = new URL(image.getAttribute("src"), directory).href;
+    }
   }
   const isPosixPath = location.protocol === "file:" && !location.host && !/^\/\w:/.test(location.pathname);
   for (const word of isPosixPath ? document.querySelectorAll("[data-directory]") : []) {

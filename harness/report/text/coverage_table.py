@@ -28,18 +28,10 @@ from weaklink.nemesis.recorded.intervals import FaultInterval
 MAX_BRIEF_ROWS = 24
 MAX_BRIEF_OPERATIONS = 5  # With more, a brief table has one column for all.
 MAX_BRIEF_NODES_WIDTH = 60
-_LEFT_ALIGNED = frozenset({"episode", "fault", "failover", "replicas", "nodes"})
+_LEFT_ALIGNED = frozenset({"episode", "fault", "nodes"})
 # The worst outcome of a row's episodes stands for all.
-_FAILOVER_TEXTS = {
-    FailoverOutcome.UNSERVED: "NO",
-    FailoverOutcome.ABSENT: "no",
-    FailoverOutcome.SERVED: "yes",
-}
-_REPLICA_TEXTS = {
-    ReplicaOutcome.DIFFERENT: "DIFFER",
-    ReplicaOutcome.BEHIND: "behind",
-    ReplicaOutcome.EQUAL: "equal",
-}
+_FAILOVERS_WORST_FIRST = (FailoverOutcome.UNSERVED, FailoverOutcome.ABSENT, FailoverOutcome.SERVED)
+_REPLICAS_WORST_FIRST = (ReplicaOutcome.DIFFERENT, ReplicaOutcome.BEHIND, ReplicaOutcome.EQUAL)
 
 
 def tabulate_faults(
@@ -89,8 +81,8 @@ def tabulate_episodes(plan: Plan, history: History, faults: Sequence[FaultInterv
                 len(visits),
                 tuple(dict.fromkeys(visit.place for visit in visits)),
                 _count_successes(traffic, periods),
-                next((worst for worst in _FAILOVER_TEXTS if worst in failovers), None),
-                next((worst for worst in _REPLICA_TEXTS if worst in replicas), None),
+                next((worst for worst in _FAILOVERS_WORST_FIRST if worst in failovers), None),
+                next((worst for worst in _REPLICAS_WORST_FIRST if worst in replicas), None),
             )
         )
     return Coverage(tuple(rows), has_episodes=True, excluded=dict(plan.excluded_episodes))
@@ -117,12 +109,6 @@ def list_coverage_cells(coverage: Coverage, *, brief: bool = False) -> list[list
         columns.append(["all ok", *(f"{sum(row.ok.values()):,}" for row in rows)])
     else:
         columns += [[f"{name} ok", *(f"{row.ok[name]:,}" for row in rows)] for name in rows[0].ok]
-    if any(row.failover for row in rows):
-        texts = (_FAILOVER_TEXTS[row.failover] if row.failover else "-" for row in rows)
-        columns.append(["failover", *texts])
-    if any(row.replicas for row in rows):
-        texts = (_REPLICA_TEXTS[row.replicas] if row.replicas else "-" for row in rows)
-        columns.append(["replicas", *texts])
     separator = ", " if coverage.has_episodes else "; "  # A partition's description has commas.
     columns.append(["nodes", *(_describe_nodes(row, separator, brief=brief) for row in rows)])
     return [list(map(sanitize_line, cells)) for cells in zip(*columns, strict=True)]

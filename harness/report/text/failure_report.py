@@ -44,6 +44,8 @@ from weaklink.harness.report.recorded_roles import find_shown_periods
 from weaklink.harness.report.template_environment import create_markdown_env
 from weaklink.harness.report.text.ascii_timeline import describe_edges
 from weaklink.harness.report.text.coverage_table import format_coverage
+from weaklink.harness.report.text.episode_markdown import format_overview
+from weaklink.harness.report.text.episode_overview import build_overview
 from weaklink.harness.report.text.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.text.failure_faults import (
     ReportedFault,
@@ -62,6 +64,7 @@ from weaklink.harness.results import attribution as blame
 from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.attribution import FailureAttribution
 from weaklink.harness.results.checked_run import CheckedRun
+from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME, check_failure_report_files
 from weaklink.harness.results.headlines import (
     capitalize_sentence,
@@ -83,6 +86,7 @@ from weaklink.harness.results.run_directory import (
     write_json,
 )
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.saved_table import verify_table
 from weaklink.nemesis.recorded.episodes import describe_episode_at
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals
 from weaklink.nemesis.recorded.node_periods import (
@@ -197,6 +201,7 @@ class FailureReport(Struct, frozen=True):
     replay: ReplayResult | None = None
     divergence: ReplicaDivergence | None = None
     remedies: dict[str, str] = {}
+    episode_table: EpisodeTable = EpisodeTable()
     sections: dict[str, object] = {}  # In the file, each is a field; see `FAILURE_SECTIONS`.
 
 
@@ -330,6 +335,7 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
         evidence=replace(collect_evidence(plan, history, outcomes), performance=run.performance),
         replay=run.replay,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
+        episode_table=run.episode_table,
         sections=additions.failure_sections,
     )
 
@@ -371,7 +377,9 @@ def _load_report(run_dir: Path) -> FailureReport:
     path = run_dir / JSON_FILE
     fields = safe_read_json(path, dict[str, object])
     sections = {name: fields.get(name) for name in FAILURE_SECTIONS}
-    return replace(safe_read_json(path, FailureReport), sections=sections)
+    report = safe_read_json(path, FailureReport)
+    table = verify_table(report.episode_table, run_dir)
+    return replace(report, episode_table=table, sections=sections)
 
 
 def find_shrunk_run(run_dir: Path) -> Path | None:
@@ -633,8 +641,11 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     coverage = format_coverage(report.evidence.coverage) if report.evidence else []
     if coverage:
         evidence.pop("faults", None)  # The table has them.
+    overview = build_overview(report.episode_table, run_dir if has_links else None)
     text = _load_markdown_template().render(
         report=report,
+        overview=overview,
+        episodes=format_overview(overview) if overview.rows else "",
         sections=_render_sections(run_dir, report.sections),
         evidence=evidence,
         coverage="\n".join(coverage),

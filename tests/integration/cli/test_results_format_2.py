@@ -84,7 +84,19 @@ def test_saved_plan_gives_the_saved_result_again(name: str) -> None:
 @pytest.mark.parametrize("name", ["episodes", "raft-episodes"])
 def test_run_with_episodes_is_reported(name: str) -> None:
     assert main(["report", str(find_run(name))]) == EXIT_OK
-    assert "isolate" in (find_run(name) / "report.html").read_text()
+    table = (find_run(name) / "report.html").read_text().partition('<table id="episodes">')[2]
+    assert "isolate" in table.partition("</table>")[0]
+
+
+@pytest.mark.parametrize("name", ["episodes", "queue-episodes", "raft-episodes", "set-episodes"])
+def test_check_gives_a_run_with_episodes_its_table(
+    name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    main(["check", str(find_run(name)), "--json"])
+    table = json.loads(capsys.readouterr().out)["episode_table"]
+    assert table["rows"] and bool(table["findings"]) == (name in FAILING)
+    failovers = [row["cells"]["failover"] for row in table["rows"] if "failover" in row["cells"]]
+    assert all(cell["symptoms"] for cell in failovers)  # None claims that a node took over.
 
 
 def test_no_run_is_skipped() -> None:

@@ -1,0 +1,134 @@
+"""The reports of a test begin with its table and findings, whichever of its runs has them."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote
+
+import pytest
+
+from tests.integration.plans.test_finding_graphs import kill, make_failing_plan, run_saved
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.cli.main import main
+from weaklink.harness.report.text.failure_report import render_standalone_markdown
+from weaklink.harness.results.results_export import export_results
+from weaklink.harness.results.results_merge import copy_job_results
+from weaklink.harness.results.saved_table import load_table
+
+HOSTILE_NAME = "<script>|[a](b)"
+QUIET = {"episode": "quiet", "fault": "slow", "targets": "n2", "delay": "1ms", "duration": "100ms"}
+
+
+@pytest.fixture(scope="module")
+def saved_test(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the results of a test whose first two runs have a finding each. The third passes."""
+    results_dir = tmp_path_factory.mktemp("results")
+    plan = make_failing_plan("deaf", kill("n3"), kill("n1"), QUIET, recovery_time="5s")
+    assert len(run_saved(plan, results_dir).episode_table.runs) == 3
+    return results_dir
+
+
+@pytest.fixture
+def runs(saved_test: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
+    """Return the runs of a copy of that test, in order."""
+    monkeypatch.chdir(tmp_path)
+    shutil.copytree(saved_test, "results", symlinks=True)
+    return sorted(Path("results").glob("episodes/2*"))
+
+
+def read_overview(run_dir: Path) -> str:
+    page = (run_dir / "report.html").read_text()
+    return page.partition('<section id="tab-episodes"')[2].partition("</section>")[0]
+
+
+def list_links(run_dir: Path) -> set[Path]:
+    """Return the files to which the page's overview and failure.md link."""
+    urls = re.findall(r'(?:href|src)="([^"#]+)"', read_overview(run_dir))
+    urls += re.findall(r"(?<!\\)\]\(([^)]+)\)", (run_dir / "failure.md").read_text())
+    return {(run_dir / unquote(url)).resolve() for url in urls}
+
+
+def edit_findings(path: Path, **fields: Any) -> None:
+    saved = json.loads(path.read_text())
+    for finding in saved["episode_table"]["findings"]:
+        finding |= fields
+    path.write_text(json.dumps(saved))
+
+
+def test_main_run_has_all_episodes_and_links_to_the_other_findings(runs: list[Path]) -> None:
+    first, second, _ = runs
+    markdown = (first / "failure.md").read_text()
+    assert re.findall(r"(?m)^\| (. [\w-]+) \|", markdown) == ["✗ kill-n3", "✗ kill-n1", "✓ quiet"]
+    assert re.findall(r'<span class="mark \w+">(.)', read_overview(first)) == ["✗", "✗", "✓"]
+    expected = [first / "anomalies/replica-states.svg", second / "anomalies/outage.svg"]
+    assert list_links(first) >= {path.resolve() for path in (*expected, second / "report.html")}
+    for run in (first, second):
+        for name in ("failure.md", "report.html"):
+            assert "the run ended with" not in (run / name).read_text()
+
+
+def test_later_run_points_to_the_main_run_and_has_only_its_own_episodes(runs: list[Path]) -> None:
+    first, second, third = runs
+    assert (first / "failure.md").resolve() in list_links(second)
+    assert "quiet" not in read_overview(second)
+    assert main(["report", str(third)]) == EXIT_OK
+    assert "one cluster of a test" in (third / "report.html").read_text()
+    assert "quiet" in read_overview(third)
+
+
+def test_links_survive_export_and_merge(runs: list[Path]) -> None:
+    export_results(Path("results"), Path("exported"))
+    copy_job_results(Path("exported"), Path("merged"))
+    shutil.rmtree("results")
+    merged = Path("merged/episodes") / runs[0].name
+    links = list_links(merged)
+    assert len({link.parent for link in links}) > 2 and all(link.is_file() for link in links)
+    assert main(["report", str(merged)]) == EXIT_OK
+    assert list_links(merged) == links
+
+
+def test_copy_of_the_main_run_keeps_its_own_graph_and_the_other_findings_as_text(
+    runs: list[Path], capsys: pytest.CaptureFixture[str]
+) -> None:
+    copy = Path(shutil.copytree(runs[0], "bug"))
+    assert main(["report", "bug"]) == EXIT_OK
+    links = list_links(copy)
+    assert (copy / "anomalies/replica-states.svg").resolve() in links
+    assert all(link.is_file() and link.is_relative_to(copy.resolve()) for link in links)
+    assert "No recovery" in read_overview(copy)
+    assert main(["check", "bug"]) == EXIT_FAILED
+    output = capsys.readouterr().out
+    assert "No recovery" in output and "the run ended with" not in output
+
+
+def test_run_that_only_has_the_name_of_a_sibling_is_not_linked(runs: list[Path]) -> None:
+    (runs[1] / "results.json").write_text("{}")
+    assert {finding.run for finding in load_table(runs[0]).findings} == {runs[0].name, ""}
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"run": "../../outside"}, {"graph": "../../../outside/a.svg"}, {"graph": "anomalies/a.svg"}],
+)
+def test_saved_table_gives_no_command_link_or_markup(
+    runs: list[Path], fields: dict[str, str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    first = runs[0]
+    Path("outside").mkdir()
+    Path("outside/a.svg").touch()
+    (first / "anomalies/a.svg").symlink_to(Path("outside/a.svg").resolve())
+    hostile = {"command": "touch pwned", "summary": HOSTILE_NAME, "details": ["\x1b[2J"], **fields}
+    for name in ("results.json", "failure.json"):
+        edit_findings(first / name, **hostile)
+    assert main(["check", str(first)]) == EXIT_FAILED
+    texts = [capsys.readouterr().out, render_standalone_markdown(first)]
+    (first / "anomalies/a.svg").unlink()
+    assert main(["report", str(first)]) == EXIT_OK
+    texts += [read_overview(first), (first / "failure.md").read_text()]
+    for text in texts:
+        assert "script" in text and not re.search("pwned|outside|/a.svg|\x1b", text)
+    assert not any(re.search(r"(?<!\\)<script", text) for text in texts[1:])
