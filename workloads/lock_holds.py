@@ -46,6 +46,7 @@ class _Hold(Struct):
         is_brief: Whether the client releases the lock as soon as it has done its work.
         is_long: Whether the hold spans a fault, or outlasts the lease.
         overstays: Whether it outlasts the lease.
+        spans_outage: Whether there was a moment in it when no node served.
         is_superseded: Whether another client has acquired the lock since.
     """
 
@@ -56,6 +57,7 @@ class _Hold(Struct):
     is_brief: bool
     is_long: bool = False
     overstays: bool = False
+    spans_outage: bool = False
     is_superseded: bool = False
 
     @property
@@ -87,6 +89,7 @@ class HoldScheduler:
         self._release_count = 0
         self._was_brief = False
         self._last_overstay: Nanos = 0
+        self._has_tested_expiry = False
         self._serving_nodes: set[int] = set()
         # When each thread, by its bit, sent its pending request to a node that was serving.
         self._sent_at: dict[int, Nanos] = {}
@@ -118,13 +121,19 @@ class HoldScheduler:
         return self._emit(self._cycles(ctx.restrict(contenders)), ctx)
 
     def next_abandon(self, ctx: gen.Context) -> Op | None:
-        """Return the `abandon` of a holder that overstays, for a workload that has stopped."""
+        """Return the `abandon` of a holder that overstays, for a workload that has stopped.
+
+        The service check must then wait for the lease. So once a lease has been left to expire,
+        that is repeated only after an outage, in which every node may have forgotten the expiry.
+        """
         for process, hold in self._holds.items():
-            if hold.awaits_expiry and self._cycles.get_next_step(process):
+            is_new_test = hold.spans_outage or not self._has_tested_expiry
+            if hold.awaits_expiry and is_new_test and self._cycles.get_next_step(process):
                 return self._abandon(process)
         return None
 
     def _abandon(self, process: ProcessId) -> Op:
+        self._has_tested_expiry = True
         self._cycles.abandon_cycle(process)
         return invoke("abandon", process=process, key=self._holds.pop(process).key)
 
@@ -197,6 +206,7 @@ class HoldScheduler:
         predecessors = [hold for hold in self._holds.values() if hold.key == acquire.key]
         follows_overstay = any(hold.is_long and not hold.is_superseded for hold in predecessors)
         for predecessor in predecessors:
+            self._has_tested_expiry |= predecessor.overstays
             predecessor.is_superseded = True
             predecessor.until = now + MS  # A release at the same instant would hide two holders.
 
@@ -216,6 +226,7 @@ class HoldScheduler:
     def _span_fault(self, now: Nanos) -> None:
         """Prolong the ordinary holds, because a fault seems to have begun."""
         for hold in self._holds.values():
+            hold.spans_outage |= not self._serving_nodes
             if hold.is_brief or hold.is_long:
                 continue
             if self._lease and self._lease <= SPANNING_HOLD:

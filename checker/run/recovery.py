@@ -27,7 +27,7 @@ from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import Outcome, is_local, may_block
 from weaklink.harness.history.formatting import format_value
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.interfaces.service_check import (
     MIN_FAILURES,
     MIN_RECOVERY_TIME,
@@ -238,6 +238,9 @@ class RecoveryVerdict:
         context = "there was no fault"
         if self._faults:
             context = f"the last fault ended at {format_duration(self._faults_end)}"
+        if request and (abandon := _find_abandoned_lease(self._history, request)):
+            abandoned_at = format_duration(round(abandon.invoke.time, -8))
+            message += f", so the lease that was abandoned at {abandoned_at} never expired"
         fields = {
             "operations": failure.operation or None,
             "nodes": list(failure.nodes),
@@ -473,6 +476,16 @@ def explain_failed_baseline(ledger: RequestLedger) -> Violation | Finding:
         remedy=remedy,
         operation=failure.operation,
     )
+
+
+def _find_abandoned_lease(history: History, request: LedgerEntry) -> Call | None:
+    """Return the `abandon` of the last holder of a lock, if `request` found the lock busy."""
+    if request.call.invoke.f != "acquire" or request.outcome is not Outcome.REJECTED:
+        return None
+    for call in reversed(history.calls):
+        if call.invoke.key == request.key and (call.is_ok or call.invoke.f == "abandon"):
+            return None if call.is_ok else call
+    return None
 
 
 def _find_request(ledger: RequestLedger, failure: ServiceFailure) -> LedgerEntry | None:

@@ -25,11 +25,14 @@ from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.outcomes import failure_signatures
 from weaklink.harness.results.run_directory import load_results
 from weaklink.harness.results.triage import load_triage
+from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.failures import load_examples
 
 RESULTS = Path("results")
 PASSING = ["counter", "endless-lease", "raft-episodes", "remove-ignored"]
 FAILING = ["accepted", "episodes", "queue-episodes", "set-episodes"]
+# Format 2 reported only one kind of violation for each check.
+GAINED_SIGNATURES = {"accepted": "linearizable: lost-write"}
 
 
 @pytest.fixture(autouse=True)
@@ -69,7 +72,7 @@ def test_recheck_gives_the_saved_verdicts_and_signature(name: str) -> None:
     assert rechecked.exit_code == saved["exit_code"]
     signatures = [str(signature) for signature in failure_signatures(rechecked.outcomes)]
     expected = (saved["signature"] or "").partition(": ")[2]  # It also names the system.
-    assert signatures == ([expected] if expected else [])
+    assert sorted(signatures) == sorted(filter(None, [expected, GAINED_SIGNATURES.get(name)]))
 
 
 @pytest.mark.parametrize("name", ["counter", "episodes", "remove-ignored", "set-episodes"])
@@ -113,12 +116,12 @@ def test_failure_is_retried_with_the_plan_that_found_it() -> None:
     assert example.plan.seed == 1
 
 
-@pytest.mark.usefixtures("without_pages")
-def test_accepted_failure_stays_accepted() -> None:
-    search = ["chaos", "accepted.yaml", "--seed=1", "--jobs=1", "--max-time=1ms", "--fail-fast"]
-    assert main([*search, "--results-dir=with"]) == EXIT_OK
-    Path("accepted.accepted.yaml").unlink()
-    assert main([*search, "--results-dir=without"]) == EXIT_FAILED
+def test_acceptance_still_covers_the_failure_that_it_was_made_for() -> None:
+    entries = load_accepted(Path("accepted.accepted.yaml"), Path("accepted.yaml")).select_entries()
+    (signature,) = entries
+    assert entries[signature].seen
+    today = failure_signatures(recheck_run(find_run("accepted")).outcomes)
+    assert signature in {f"toy: {each}" for each in today}
 
 
 def test_results_are_merged(monkeypatch: pytest.MonkeyPatch) -> None:

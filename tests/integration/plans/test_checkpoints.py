@@ -173,7 +173,7 @@ def test_lease_must_expire(defect: str, exit_code: int, has_episodes: bool) -> N
     keys = {"time_limit": "8s"} if has_episodes else {"time_limit": "8s", "nemesis": []}
     run = run_store("lock", {"lease": "500ms"}, defect=defect, keys=keys)
     assert run.result.exit_code == exit_code
-    assert any(call.invoke.f == "abandon" for call in run.history.calls) or not defect
+    assert ("never expired" in run.result.summary) == bool(defect)
 
 
 @pytest.mark.slow

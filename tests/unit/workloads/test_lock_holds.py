@@ -11,7 +11,8 @@ from tests.support.fakes.workload_runner import run_workload
 from tests.support.seeds import Seeds
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.generator import FOREVER
+from weaklink.harness.history.op import CLIENT_DIED, Op, fail, info, ok
 
 
 class FakeLock:
@@ -30,6 +31,10 @@ class FakeLock:
         is_down = self.fails_over and op.time // SECOND % 5 == 4
         if is_down and self.defect == "forgets":
             self.holder = None
+        if is_down and self.defect == "stops-expiring":
+            self.expiry = FOREVER
+        if op.f == "abandon":
+            return info(op, CLIENT_DIED)
         if op.f == "release":  # The workload's client repeats it until it arrives.
             if self.holder != op.process and self.defect != "releases-any":
                 return fail(op, "status-409")
@@ -64,6 +69,13 @@ def test_late_release_must_not_free_the_next_holders_lock(fails_over: bool, seed
     for seed in seeds(1):
         lock = FakeLock(2, "releases-any", fails_over=fails_over)
         assert list_codes(lock, seed, lease="2s") == [FindingCode.TWO_LOCK_HOLDERS]
+
+
+@pytest.mark.parametrize(("defect", "is_stuck"), [("", False), ("stops-expiring", True)])
+def test_no_release_hides_a_lease_that_a_failover_made_endless(defect: str, is_stuck: bool) -> None:
+    _, history = run_workload("lock", FakeLock(2, defect), 0, 30, lease="2s")
+    grants = [call for call in history.calls if call.invoke.f == "acquire" and call.is_ok]
+    assert (grants[-1].end_time < 20 * SECOND) == is_stuck
 
 
 @pytest.mark.parametrize("options", [{"hold_time": "20ms", "lease": "2s"}, {"lease": "session"}])
