@@ -80,9 +80,15 @@ class _View(Struct, frozen=True):
 
 
 class CatchUp:
-    """Follows a workload through `on_event`, and makes its checkpoints and its final reads."""
+    """Follows a workload through `on_event`, and makes its checkpoints and its final reads.
+
+    Attributes:
+        has_checkpoints: Whether the run has had one. It then has episodes, and so `on_event` has
+            seen every completion.
+    """
 
     def __init__(self, contents: Contents, nodes: Sequence[NodeId], limits: LagLimits) -> None:
+        self.has_checkpoints = False
         self._contents = contents
         self._nodes = nodes
         self._limits = limits
@@ -118,6 +124,7 @@ class CatchUp:
 
     def make_checkpoint(self, reads: Sequence[Op]) -> gen.Generator:
         """Return a generator that sends `reads`, which name no node, until they are complete."""
+        self.has_checkpoints = True
         runner = ScriptRunner()
 
         def run() -> Script[None]:

@@ -48,7 +48,7 @@ from weaklink.harness.interfaces.stdio_node import Topology
 from weaklink.harness.interfaces.workload import Workload, numbered_keys
 from weaklink.workloads import MAELSTROM_PREFIX
 from weaklink.workloads.catch_up import CatchUp, Contents, LagLimits
-from weaklink.workloads.checkpoint import read_through_each_node, sample_keys
+from weaklink.workloads.checkpoint import Deferred, read_through_each_node, sample_keys
 from weaklink.workloads.kafka import send_and_poll
 from weaklink.workloads.keys import (
     REGISTER_WRITES_PER_KEY,
@@ -372,7 +372,7 @@ def build_lin_kv_workload(
     )
 
 
-def _delay_until_recovered(generator: Any) -> Any:
+def _delay_until_recovered(generator: gen.Generator) -> gen.Generator:
     """Delay `generator` by 10 s, the time that Maelstrom gives nodes to recover from faults."""
     return gen.phases(gen.sleep(RECOVERY_TIME), generator)
 
@@ -407,6 +407,10 @@ def _build_add_read_workload(
     def add() -> Op:
         return invoke(state.add_f, state.next_value())
 
+    def make_final_reads() -> gen.Generator:
+        reads = catch_up.make_final_reads(lambda: [read])
+        return reads if catch_up.has_checkpoints else _delay_until_recovered(reads)
+
     ops = gen.to_generator(lambda ctx: read if rng.random() < 0.5 else add())
     return _build_workload(
         name,
@@ -416,7 +420,7 @@ def _build_add_read_workload(
         {state.add_f, "read"},
         service_sequence=replace(_make_sequence(add, read), on_completion=catch_up.on_event),
         checkpoint_reads=lambda: catch_up.make_checkpoint([read]),
-        final_generator=_delay_until_recovered(catch_up.make_final_reads(lambda: [read])),
+        final_generator=Deferred(make_final_reads),
     )
 
 

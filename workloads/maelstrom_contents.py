@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
+from typing import cast
 
 from weaklink.checker.properties.per_key_base import parse_amount, read_elements
 from weaklink.harness.history.history import Call
@@ -21,7 +22,7 @@ class GrowingSet:
         if event.type != OK:
             return
         elements = (event.value or ()) if event.f == "read" else [event.value]
-        self._known.update(value_key(tuple(elements)))
+        self._known.update(cast(tuple[Hashable, ...], value_key(tuple(elements))))
 
     def find_missing(self, read: Call) -> set[Hashable]:
         """Return the known elements that a read lacks."""

@@ -28,6 +28,7 @@ EPISODES = [
     {"episode": "after", **PAUSE},
 ]
 STALE = {"stale_reads": True}
+ACKED = {"redelivery_time": "1s", "abandon_ratio": 0}
 
 
 class Run:
@@ -77,7 +78,16 @@ def run_store(name: str, options: dict[str, Any] | None = None, **store: Any) ->
 
 @pytest.mark.parametrize(
     ("name", "options"),
-    [("set", {}), ("set", STALE), ("counter", {}), ("counter", STALE), ("queue", {}), ("lock", {})],
+    [
+        ("set", {}),
+        ("set", STALE),
+        ("counter", {}),
+        ("counter", STALE),
+        ("queue", {}),
+        ("lock", {}),
+        ("maelstrom-g-set", {}),
+        ("maelstrom-pn-counter", {}),
+    ],
 )
 def test_checkpoint_of_a_correct_store_is_quick(name: str, options: dict[str, Any]) -> None:
     run = run_store(name, options, timeouts=3)
@@ -88,7 +98,14 @@ def test_checkpoint_of_a_correct_store_is_quick(name: str, options: dict[str, An
 
 @pytest.mark.parametrize(
     ("name", "options", "lag_ms"),
-    [("set", STALE, 300), ("set", STALE, 40_000), ("counter", STALE, 40_000), ("queue", {}, 3_000)],
+    [
+        ("set", STALE, 300),
+        ("set", STALE, 40_000),
+        ("counter", STALE, 40_000),
+        ("queue", {}, 3_000),
+        ("maelstrom-g-set", {}, 12_000),
+        ("maelstrom-pn-counter", {}, 12_000),
+    ],
 )
 def test_checkpoint_waits_for_a_lag(name: str, options: dict[str, Any], lag_ms: int) -> None:
     run = run_store(name, options, lag_ms=lag_ms)
@@ -125,6 +142,9 @@ def test_lagging_store_is_told_the_option_that_allows_it(name: str) -> None:
         ("counter", STALE, "repeats", "counter-too-high", 1),
         ("queue", {}, "loses", "element-lost", 11),
         ("queue", {}, "repeats", "duplicate-delivery", 1),
+        ("acked-queue", ACKED | {"put_ratio": 0.8}, "loses", "element-lost", 2),
+        ("maelstrom-g-set", {}, "loses", "element-lost", 17),
+        ("maelstrom-g-counter", {}, "loses", "wrong-final-sum", 17),
     ],
 )
 def test_damage_is_found_in_its_episode_and_awaited_only_once(
@@ -136,6 +156,12 @@ def test_damage_is_found_in_its_episode_and_awaited_only_once(
     assert code in run.list_final_codes()
     assert run.measure_checks()[1] < longest_wait_s * SECOND
     assert run.measure_final_reads() < SECOND
+
+
+def test_checkpoint_does_not_wait_for_abandoned_messages() -> None:
+    run = run_store("acked-queue", ACKED | {"abandon_ratio": 0.5})
+    assert run.result.exit_code == EXIT_OK
+    assert max(run.measure_checks()) < 150 * MS
 
 
 def test_verdict_of_a_checkpoint_stays_although_the_updates_arrive_later() -> None:

@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink import StateMachineSystem
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -24,9 +25,13 @@ OPERATIONS = {
     "set": {"add", "remove", "elements"},
     "counter": {"add", "read"},
     "queue": {"enqueue", "dequeue"},
+    "acked-queue": {"enqueue", "receive", "ack", "reject"},
     "lock": {"acquire", "release"},
+    "maelstrom-g-set": {"rpc"},
+    "maelstrom-g-counter": {"rpc"},
+    "maelstrom-pn-counter": {"rpc"},
 }
-LEASE = SECOND // 2
+LEASE = SECOND // 2  # Of a lock, or of a message that was received.
 DAMAGED_UPDATES = 2
 HIDING_TIMES = {"hides": float("inf"), "for-a-while": 68 * SECOND}
 
@@ -35,6 +40,7 @@ class _Update(Struct):
     op: Op
     origin: str
     hidden_until: float = 0  # From n2.
+    leased_until: Nanos = 0
 
 
 class _UnusedMessage(Struct, frozen=True, tag=True):
@@ -61,6 +67,7 @@ class LaggingStore(StateMachineSystem):
     ) -> None:
         super().__init__(nodes)
         self.supports = frozenset(OPERATIONS[kind])
+        self._kind = kind
         self._lag = lag_ms * MS
         self._timeouts = timeouts
         self._defect = defect
@@ -84,9 +91,9 @@ class LaggingStore(StateMachineSystem):
         return _Client(self, home)
 
     def _damage(self) -> None:
-        latest = self._log[-DAMAGED_UPDATES:]
+        latest = [update for update in self._log if update.op.value][-DAMAGED_UPDATES:]
         if self._defect == "loses":
-            del self._log[-DAMAGED_UPDATES:]
+            self._log = [update for update in self._log if update not in latest]
         elif self._defect == "repeats":
             self._log += latest
         elif self._defect in HIDING_TIMES:
@@ -94,6 +101,10 @@ class LaggingStore(StateMachineSystem):
                 update.hidden_until = update.op.time + HIDING_TIMES[self._defect]
 
     def apply(self, op: Op, node: str) -> Op:
+        if op.f == "rpc":
+            return self._apply_rpc(op, node)
+        if op.f in ("receive", "ack", "reject"):
+            return self._apply_to_message(op, node)
         self._request_count += 1
         if op.f in ("add", "dequeue") and self._request_count > 30 and self._timeouts:
             self._timeouts -= 1
@@ -125,6 +136,25 @@ class LaggingStore(StateMachineSystem):
             return False
         is_local = update.origin == node and query.f != "dequeue"
         return is_local or query.time >= update.op.time + self._lag
+
+    def _apply_rpc(self, op: Op, node: str) -> Op:
+        f = op.value["type"]
+        is_set_read = f == "read" and self._kind == "maelstrom-g-set"
+        value = op.value.get("element", op.value.get("delta"))
+        done = self.apply(replace(op, f="elements" if is_set_read else f, value=value), node)
+        return replace(done, f="rpc", value={"type": f"{f}_ok", "value": done.value})
+
+    def _apply_to_message(self, op: Op, node: str) -> Op:
+        for update in self._log:
+            if op.f == "receive" and update.leased_until <= op.time:
+                update.leased_until = op.time + LEASE
+                return ok(op, update.op.value, node=node)
+            if op.f != "receive" and update.op.value == op.value:
+                update.leased_until = 0
+                if op.f == "ack":
+                    self._log.remove(update)
+                break
+        return ok(op, op.value, node=node)
 
     def _apply_to_lock(self, op: Op, node: str) -> Op:
         if op.f == "release":
