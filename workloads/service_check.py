@@ -37,8 +37,8 @@ from weaklink.harness.interfaces.service_check import (
     ServiceStep,
     ServiceSteps,
     ServiceSymptom,
-    Wait,
 )
+from weaklink.harness.plan.schema import ShortWaits
 
 CONNECTION_LOST = "connection-lost"
 RETRY_DELAY = 200 * MS
@@ -73,7 +73,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     timeout: Nanos
     first_retry_delay: Nanos = RETRY_DELAY
     start_timeout: Nanos = 0
-    short_waits: Mapping[Wait, Nanos] = {}
+    short_waits: ShortWaits = ShortWaits()
 
 
 class _Round(Struct):
@@ -113,7 +113,7 @@ class ServiceCheck:
         overwrites_values: Whether the check is incomplete without `write_used_keys`.
         last_failure: When the last request of a round that failed was sent.
         lost_nodes: The nodes that have exited, and that nothing restarts. The caller maintains it.
-        expired_wait: What the check was waiting for when its time ran out, if it did.
+        has_expired: Whether it has given up because its time ran out.
     """
 
     def __init__(
@@ -127,7 +127,7 @@ class ServiceCheck:
         self.overwrites_values = sequence.read is not None
         self.last_failure: Nanos = 0
         self.lost_nodes: Collection[NodeId] = ()
-        self.expired_wait: Wait | None = None
+        self.has_expired = False
         self._starting_nodes: set[NodeId] = set()
         self._runner = runner
         self._sequence = sequence
@@ -322,8 +322,9 @@ class ServiceCheck:
                 break
             if runner.now >= self._find_deadline(failure, began, last_pass):
                 late_failures += 1
-            if late_failures == FINAL_ATTEMPTS:
-                self.expired_wait = self._classify_wait(failure)
+            is_repetition = bool(self._settings.short_waits.find_wait(failure)) and not is_delay
+            if late_failures >= (1 if is_repetition else FINAL_ATTEMPTS):
+                self.has_expired = True
                 break
             backoff = self._settings.first_retry_delay << (len(failed_at) - 1)
             yield gen.sleep(min(backoff, RETRY_DELAY))
@@ -331,7 +332,7 @@ class ServiceCheck:
 
         if relapses > 1:
             failure = replace(failure, is_intermittent=True)
-        elif failure.symptom is not ServiceSymptom.NO_EFFECT:
+        else:
             failure = yield from self._diagnose(failure, run, keys, turn)
         self._report.failure = failure
 
@@ -343,17 +344,10 @@ class ServiceCheck:
         lost = [node for node in nodes if node in self.lost_nodes and node not in self.exempt_nodes]
         return 2 * len(lost) > len(nodes)
 
-    def _classify_wait(self, failure: ServiceFailure) -> Wait:
-        if failure.symptom is ServiceSymptom.NO_EFFECT:
-            return Wait.EFFECT
-        if self._settings.start_timeout and self._awaits_start(failure):
-            return Wait.RESTART
-        return Wait.RECOVERY
-
     def _find_deadline(self, failure: ServiceFailure, began: Nanos, last_pass: Nanos) -> Nanos:
         """Return until when a check that `began` at that time repeats a round with this failure."""
         settings = self._settings
-        short_wait = settings.short_waits.get(self._classify_wait(failure))
+        short_wait = settings.short_waits.find_wait(failure)
         timeout = short_wait or settings.timeout
         deadline = began + timeout + self._sequence.lease
         if self._awaits_start(failure) and not short_wait:
@@ -376,6 +370,9 @@ class ServiceCheck:
         turn: int,
     ) -> Script[ServiceFailure]:
         """Find out whether a round fails only for the run's clients, or only for its key."""
+        is_repetition = self._settings.short_waits.find_wait(failure)
+        if is_repetition or failure.symptom is ServiceSymptom.NO_EFFECT:
+            return failure
         yield replace_clients()
         retried = yield from self._check_round(run, keys[turn % len(keys)], turn, is_full=True)
         if retried is None:
@@ -488,7 +485,7 @@ class ServiceCheck:
             waited = call.invoke.time - started
             is_empty = step.shows_effect is not None and call.last_op.code == "empty"
             lacks_effect = call.is_ok or is_empty
-            if waited > self._settings.short_waits.get(Wait.EFFECT, self._settings.timeout):
+            if waited > (self._settings.short_waits.effect or self._settings.timeout):
                 return call, lacks_effect
             if not lacks_effect and waited > CONFLICT_TIME and len(misses) > MIN_FAILURES:
                 return call, False
@@ -543,4 +540,6 @@ def _advance(steps: ServiceSteps, call: Call | None) -> ServiceStep | None:
 
 
 def _make_failure(symptom: ServiceSymptom, call: Call, nodes: Sequence[NodeId]) -> ServiceFailure:
-    return ServiceFailure(symptom, classify_operation(call.invoke), tuple(nodes), call.invoke.index)
+    operation = classify_operation(call.invoke)
+    error = "" if call.is_ok else identify_error(call.last_op)
+    return ServiceFailure(symptom, operation, tuple(nodes), call.invoke.index, error=error)

@@ -37,8 +37,8 @@ from weaklink.harness.interfaces.service_check import (
     MIN_RECOVERY_TIME,
     STAGE_F,
     RunStage,
+    ServiceFailure,
     ServiceReport,
-    Wait,
 )
 from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
@@ -244,14 +244,12 @@ class EpisodeStage:
             healed_at=result.healed_at,
             recovery_time=recovery_time,
             replicas=replicas,
-            expired_wait=self._find_expired_wait(),
+            expired_failure=self._find_expired_failure(),
         )
 
-    def _find_expired_wait(self) -> Wait | None:
-        recovery = self._recovery
-        if recovery.check:
-            return recovery.check.expired_wait
-        return Wait.RECOVERY if recovery.report.failure else None
+    def _find_expired_failure(self) -> ServiceFailure | None:
+        check = self._recovery.check
+        return self._recovery.report.failure if check is None or check.has_expired else None
 
     def _continue_until_recovered(self) -> gen.Generator:
         """Keep a workload without a service check running, until each operation works again."""

@@ -270,8 +270,7 @@ class GeneratorBuilder:
         failure = self._report.failure
         if failure is None or failure.is_partial or failure.serves_other_keys:
             return False
-        short_waits = self._plan.short_waits
-        is_known = bool(short_waits.recovery or short_waits.restart)
+        is_known = bool(self._plan.short_waits.find_wait(failure))
         return is_known and failure.symptom is not ServiceSymptom.NO_EFFECT
 
     def _list_suspects(self) -> set[NodeId]:
@@ -362,7 +361,7 @@ class GeneratorBuilder:
             first_retry_delay=FIRST_RETRY_DELAY if self._runs_processes else RETRY_DELAY,
             timeout=self._timeout,
             start_timeout=START_TIMEOUT if may_load_data else 0,
-            short_waits=self._plan.short_waits.by_wait,
+            short_waits=self._plan.short_waits,
         )
         return ServiceCheck(self._runner, sequence, settings, self._report)
 

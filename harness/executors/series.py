@@ -84,11 +84,12 @@ def _run_series(
         plan = as_plan(runnable)
         result = execute(runnable, _follow_run(plan, table, options))
         table = merge_tables([table, result.episode_table], ())
-        runnable = None if fail_fast else plan_next_run(plan, built.system, result, table)
+        rest = None if fail_fast else plan_next_run(plan, built.system, result, table)
+        runnable = rest if rest and rest.nemesis else None
 
         unfinished = result.episode_table.unfinished
-        if runnable:
-            unfinished = tuple(list_episode_names(runnable))
+        if rest:
+            unfinished = tuple(list_episode_names(rest))
         elif result.error:
             unfinished = tuple(list_episode_names(plan))
         table = replace(table, unfinished=unfinished)

@@ -47,7 +47,6 @@ class Wait(StrEnum):
 
     FAILOVER = "failover"
     RECOVERY = "recovery"
-    RESTART = "restart"
     EFFECT = "effect"
     REPLICAS = "replicas"
 
@@ -122,6 +121,7 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
         nodes: The nodes through which the step failed.
         request: The history index of the step's last invocation, or -1 for a health check.
         detail: The output of the health check, or the step's `may_be_rejected`.
+        error: The code of that invocation's error, or "".
         is_partial: Whether the step succeeded through another node.
         is_new_key: Whether the sequence had to create its key.
         is_intermittent: Whether rounds kept alternating between success and failure.
@@ -139,6 +139,7 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
     is_intermittent: bool = False
     serves_new_clients: bool = False
     serves_other_keys: bool = False
+    error: str = ""
 
 
 class RecoveryRule(StrEnum):

@@ -36,7 +36,7 @@ from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.performance import PerformanceLimit
-from weaklink.harness.interfaces.service_check import Wait
+from weaklink.harness.interfaces.service_check import ServiceFailure, ServiceSymptom, Wait
 from weaklink.harness.interfaces.service_time import ServiceTimes
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.fuzz_options import MAX_NODES, NO_FUZZ_OPTIONS, FuzzOptions
@@ -319,25 +319,31 @@ class ShortWaits(Options):
 
     Attributes:
         failover: For the other nodes to serve during a fault.
-        recovery: For the service check after a visit.
-        restart: For the service check, if a node has not served since its restart.
+        recovery: For the service check, while it fails with one of `errors`.
+        errors: The codes of the errors with which the system has failed to recover.
         effect: For a write of the service check to show.
         replicas: For the replicas to agree.
     """
 
     failover: PositiveDuration | None = None
     recovery: PositiveDuration | None = None
-    restart: PositiveDuration | None = None
+    errors: tuple[str, ...] = ()
     effect: PositiveDuration | None = None
     replicas: PositiveDuration | None = None
 
     def __bool__(self) -> bool:
-        return bool(self.by_wait)
+        return self != ShortWaits()
 
     @property
     def by_wait(self) -> dict[Wait, Nanos]:
         """The times that are set."""
         return {wait: time for wait in Wait if (time := getattr(self, wait))}
+
+    def find_wait(self, failure: ServiceFailure) -> Nanos | None:
+        """Return the short wait for a failure of the service check, or None if it is a new one."""
+        if failure.symptom is ServiceSymptom.NO_EFFECT:
+            return self.effect
+        return self.recovery if failure.error in self.errors else None
 
 
 class PinnedClients(Options, kw_only=False):

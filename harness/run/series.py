@@ -18,7 +18,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
-from weaklink.harness.interfaces.service_check import Wait
+from weaklink.harness.interfaces.service_check import ServiceSymptom, Wait
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import NO_FAULT, Plan, ShortWaits
 from weaklink.harness.results.episode_table import EpisodeTable
@@ -82,7 +82,9 @@ def _keep_episodes(plan: Plan, names: Collection[str]) -> Plan:
 def plan_next_run(
     plan: Plan, system: System, result: RunResult, earlier: EpisodeTable
 ) -> Plan | None:
-    """Return the plan with which a test continues after a run, or None if it ends there.
+    """Return the plan with which a test continues after a run, or None if it must end there.
+
+    The plan has no faults if no visit is left.
 
     Args:
         plan: The plan of the run.
@@ -103,11 +105,9 @@ def plan_next_run(
         failed = visits[last.header.number - 1]
         if outcome.recovery_time is None and _has_one_client(plan, failed):
             return None  # The system does not work at all.
-        if _find_expired_wait(outcome) in plan.short_waits.by_wait:
+        if _had_short_wait(outcome, plan.short_waits):
             # The episode has its verdict, and each further visit would cost a cluster and a wait.
             remaining = [visit for visit in remaining if visit.name != failed.name]
-    if not remaining:
-        return None
     return replace(
         keep_visits(plan, system, remaining),
         time_limit=min(plan.time_limit, LATER_TIME_LIMIT),
@@ -120,21 +120,34 @@ def _has_one_client(plan: Plan, visit: EpisodeVisit) -> bool:
     return all(fault.name == NO_FAULT and fault.options.get("concurrency") == 1 for fault in faults)
 
 
-def _find_expired_wait(outcome: EpisodeEnd) -> Wait | None:
-    return Wait.REPLICAS if outcome.replicas is ReplicaOutcome.DIFFERENT else outcome.expired_wait
+def _had_short_wait(outcome: EpisodeEnd, waits: ShortWaits) -> bool:
+    if outcome.expired_failure:
+        return bool(waits.find_wait(outcome.expired_failure))
+    return outcome.replicas is ReplicaOutcome.DIFFERENT and bool(waits.replicas)
 
 
 def _shorten_waits(
     waits: ShortWaits, outcome: EpisodeEnd | None, table: EpisodeTable
 ) -> ShortWaits:
-    """Return a short wait for each thing that the test has waited for in vain."""
+    """Return a short wait for each thing that the test has waited for in vain.
+
+    A wait whose end gave no violation stays as it is, or else a short one could decide the test.
+    """
+    failed_checks = {each.check for each in table.findings if each.verdict is Verdict.INVALID}
     expired = set(waits.by_wait)
-    if outcome and (wait := _find_expired_wait(outcome)):
-        expired.add(wait)
-    # Nodes that do not serve after a restart cannot take over either.
-    if Wait.RESTART in expired or any(each.symptom == NO_FAILOVER for each in table.findings):
+    errors = set(waits.errors)
+    failure = outcome.expired_failure if outcome and "availability" in failed_checks else None
+    if failure and failure.symptom is ServiceSymptom.NO_EFFECT:
+        expired.add(Wait.EFFECT)
+    elif failure:
+        expired.add(Wait.RECOVERY)
+        errors.add(failure.error)
+    if outcome and outcome.replicas is ReplicaOutcome.DIFFERENT and "convergence" in failed_checks:
+        expired.add(Wait.REPLICAS)
+    if any(finding.symptom == NO_FAILOVER for finding in table.findings):
         expired.add(Wait.FAILOVER)
-    return ShortWaits(**{wait.value: _choose_short_wait(wait, table) for wait in expired})
+    times = {wait.value: _choose_short_wait(wait, table) for wait in expired}
+    return replace(ShortWaits(errors=tuple(sorted(errors))), **times)
 
 
 def _choose_short_wait(wait: Wait, table: EpisodeTable) -> Nanos:

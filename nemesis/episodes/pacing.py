@@ -132,7 +132,9 @@ class EpisodePacer:
         self._restart_timeout = max(START_TIMEOUT, self._service_timeout)
         if isinstance(system, ExternalSystem):  # The majority may need a replica that is behind.
             self._restart_timeout += system.capabilities.max_replica_stall
-        self._awaits_all_keys = True
+        if plan.short_waits.recovery:  # The test has been patient once.
+            self._restart_timeout = self._service_timeout
+        self._awaits_all_keys = not (plan.short_waits.recovery or plan.short_waits.failover)
         self._active: list[_ActiveFault] = []
 
     def perform(self, visit: EpisodeVisit, result: VisitResult) -> gen.Generator:
@@ -363,7 +365,7 @@ class EpisodePacer:
         """Heal the faults so far, and let the system serve a few updates."""
         self._load.reserve(dict.fromkeys(self._system.nodes, _ALL_BUT_ONE))
         yield from self._heal_all(result)
-        timeout = self._plan.short_waits.restart or self._service_timeout
+        timeout = self._plan.short_waits.recovery or self._service_timeout
         yield from self._await_service(timeout, quiet_nodes=self._system.nodes)
         self._load.reserve(dict.fromkeys(self._system.nodes, _ALL))
 

@@ -12,7 +12,7 @@ from msgspec import Struct, ValidationError, convert
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.service_check import Wait
+from weaklink.harness.interfaces.service_check import ServiceFailure
 
 # The `f` of the observations whose values are the structs below.
 EPISODE_START_F = "episode"
@@ -86,7 +86,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
         replicas: Whether the replicas agreed afterward.
         failover_time: The longest wait until the other nodes served, if they ever did.
         missed_effect: What its faults were meant to bring about but did not, as a phrase.
-        expired_wait: What the service check was waiting for when its time ran out, if it did.
+        expired_failure: What still failed when the time of the service check ran out, if it did.
         is_checked: Whether the workload's checks have found the history valid up to here.
     """
 
@@ -98,7 +98,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
     replicas: ReplicaOutcome
     failover_time: Nanos | None = None
     missed_effect: str = ""
-    expired_wait: Wait | None = None
+    expired_failure: ServiceFailure | None = None
     is_checked: bool = False
 
     @property

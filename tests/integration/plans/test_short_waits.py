@@ -12,7 +12,7 @@ from tests.support.fakes.scripted_store import StoreRequest, StoreScript, build_
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.symptoms import NO_RECOVERY, Promise
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.executors.series import run_test
 from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, START_TIMEOUT
 from weaklink.harness.results.run_result import RunResult
@@ -50,12 +50,12 @@ def test_second_failure_to_recover_gets_a_short_wait_and_is_a_repetition() -> No
 
 
 def test_known_failure_ends_its_episode_at_the_first_visit_that_repeats_it() -> None:
-    result, runs = run_series(load_for(FOREVER), CRASH, CRASH_EACH, CRASH | {"episode": "last"})
-    assert [run.last_visit.header.name for run in runs] == ["crash", "crash-each", "last"]
+    result, runs = run_series(load_for(FOREVER), CRASH, CRASH_EACH)
+    assert [run.last_visit.header.name for run in runs] == ["crash", "crash-each"]
     assert result.episode_table.unfinished == ()
 
 
-def test_known_outage_does_not_shorten_the_wait_for_a_slow_restart() -> None:
+def test_known_outage_does_not_shorten_the_wait_for_another_error() -> None:
     """The first cluster stops serving without a restart. On the second, n2 loads for 100 s."""
     load = load_for(100)
 
@@ -92,3 +92,14 @@ def test_test_ends_if_nothing_works_with_one_client() -> None:
     result, runs = run_series(stop_soon, ONE_CLIENT | {"duration": "2s"}, CRASH)
     assert (result.exit_code, len(runs)) == (EXIT_FAILED, 1)
     assert result.episode_table.unfinished == ("crash",)
+
+
+def test_wait_that_ended_without_a_verdict_stays_long() -> None:
+    """Requests also fail without a fault, so the first cluster's failures prove nothing."""
+
+    def fail_at_random(request: StoreRequest) -> Any:
+        return request.rng.random() < (0.2 if request.is_after else 0.02) and "busy"
+
+    _, (first, second) = run_series(fail_at_random, CRASH, CRASH | {"episode": "again"})
+    assert first.last_visit.outcome.expired_failure and first.exit_code == EXIT_UNKNOWN
+    assert measure_last_visit(second) > SERVICE_TIMEOUT
