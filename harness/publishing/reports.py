@@ -65,18 +65,23 @@ def write_reports(
     tolerated_exit_codes: Collection[int] = (),
     gaps: Sequence[Gap] = (),
     not_run: Sequence[Plan] = (),
+    *,
+    with_episodes: bool = False,
 ) -> None:
     """Write results/index.html, and the JUnit XML file if `junit_path` is given.
 
     Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file. `gaps` are
     those of the runs as a whole. `not_run` has the plan of each run that --fail-fast has skipped.
+    `with_episodes` gives each episode a test case too.
     """
     if any(note.code == NoteCode.RESULTS_NOT_SAVED for run in outcomes for note in run.notes):
         record_unsaved_results(results_dir)
     if junit_path is not None:
         tests = list(map(junit.make_gap_test, gaps)) if outcomes else []
         tests += map(junit.make_not_run_test, not_run)
-        junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes, tests)
+        junit.write_junit_xml(
+            junit_path, outcomes, tolerated_exit_codes, tests, with_episodes=with_episodes
+        )
     if outcomes:
         stamp_workflow_run(results_dir)
         write_index(results_dir)

@@ -109,7 +109,9 @@ def run_plans(
         not_run += map(as_plan, runs[len(outcomes) :])
     finally:
         saved_matrices = matrices.save()
-        write_reports(outcomes, overrides.results_dir, junit_path, not_run=not_run)
+        write_reports(
+            outcomes, overrides.results_dir, junit_path, not_run=not_run, with_episodes=True
+        )
         if not as_json:
             for matrix in saved_matrices:
                 print_matrix_summary(matrix)

@@ -1,13 +1,14 @@
-"""JUnit XML output for CI, with a test suite per plan and a test case per run."""
+"""JUnit XML output for CI, with a test suite per plan, and a test case per run and per episode."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree as xml
+
+from msgspec.structs import replace
 
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.base.error_codes import ErrorCode
@@ -17,12 +18,21 @@ from weaklink.harness.base.file_markers import FileKind
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import describe_evidence
+from weaklink.harness.report.text.junit_episodes import (
+    EpisodeCase,
+    describe_findings,
+    get_test_duration,
+    list_episode_cases,
+)
 from weaklink.harness.report.text.warnings import explain_outcome, order_failures_first
 from weaklink.harness.results.file_ownership import check_replaceable
+from weaklink.harness.results.outcomes import omit_early_end
 from weaklink.harness.results.run_result import RunResult
 
 # Characters that XML 1.0 cannot represent, even when escaped.
 _INVALID_XML_CHARS = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+# With more tests, their episodes would be thousands of cases, which CI systems refuse or truncate.
+MAX_RUNS_WITH_EPISODES = 100
 
 
 class JUnitTest(NamedTuple):
@@ -65,30 +75,39 @@ def write_junit_xml(
     results: Sequence[RunResult],
     skipped_exit_codes: Collection[int] = (),
     extra_tests: Sequence[JUnitTest] = (),
+    *,
+    with_episodes: bool = False,
 ) -> None:
     """Write the results of runs as a JUnit XML file.
 
     An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
     different types. Accepted failures, and runs whose exit code is in `skipped_exit_codes`, are
     marked as skipped. The evidence of a run is its `system-out`, and each disabled check and gap is
-    also a property. `extra_tests` follow the runs.
+    also a property. `with_episodes` adds a case for each episode after that of its run, unless
+    there are too many runs. `extra_tests` follow the runs.
 
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
     """
     check_replaceable(path, FileKind.JUNIT_REPORT)
-    root = xml.Element("testsuites", _count_results(results, skipped_exit_codes), name="weaklink")
+    if sum(bool(run.episode_table) for run in results) > MAX_RUNS_WITH_EPISODES:
+        with_episodes = False
+    root = xml.Element("testsuites", name="weaklink")
     for plan, runs in _group_by_plan(results).items():
-        suite = xml.SubElement(
-            root, "testsuite", _count_results(runs, skipped_exit_codes), name=plan
-        )
+        suite = xml.SubElement(root, "testsuite", name=plan)
         # The runs of a sweep share one seed, and differ in their titles.
         has_other_cases = any(not test.suite for test in extra_tests)
         shows_titles = len({run.title for run in runs}) > 1 or (has_other_cases and len(runs) == 1)
         for run in runs:
-            suite.append(case := _build_test_case(run, skipped_exit_codes))
+            episodes = []
+            if with_episodes:
+                is_skipped = _choose_tag(run, skipped_exit_codes) == "skipped"
+                is_tolerated = run.exit_code == EXIT_OK or is_skipped
+                episodes = list_episode_cases(run, is_tolerated=is_tolerated)
+            suite.append(case := _build_test_case(run, skipped_exit_codes, episodes))
             if shows_titles and not run.cell:
                 case.set("name", _sanitize_xml(run.title))
+            suite.extend(_build_episode_case(run, episode) for episode in episodes)
     for test in extra_tests:
         _add_test(root, test)
     _save_report(path, root)
@@ -116,6 +135,8 @@ def ensure_test(path: Path, test: JUnitTest) -> None:
 
 
 def _save_report(path: Path, root: xml.Element) -> None:
+    for element in (root, *root):
+        element.attrib.update(_count_cases(element))
     xml.indent(root)
     head = f"<?xml version='1.0' encoding='utf-8'?>\n{FileKind.JUNIT_REPORT.comment}\n"
     try:
@@ -133,15 +154,10 @@ def _add_test(root: xml.Element, test: JUnitTest) -> None:
     if suites:
         suite = suites[-1]
     else:
-        totals_so_far = _count_results([], ())
-        suite = xml.SubElement(root, "testsuite", totals_so_far, name=suite_name or "weaklink")
+        suite = xml.SubElement(root, "testsuite", name=suite_name or "weaklink")
     case = xml.SubElement(suite, "testcase", classname=suite.attrib["name"], name=name, time="0")
-    totals = ["tests"]
     if tag:
         xml.SubElement(case, tag, type=kind, message=message).text = text
-        totals.append(tag if tag == "skipped" else f"{tag}s")
-    for element, total in product((root, suite), totals):
-        element.set(total, str(int(element.get(total, 0)) + 1))
 
 
 def _group_by_plan(results: Sequence[RunResult]) -> Mapping[str, list[RunResult]]:
@@ -151,31 +167,43 @@ def _group_by_plan(results: Sequence[RunResult]) -> Mapping[str, list[RunResult]
     return by_plan
 
 
-def _count_results(
-    runs: Sequence[RunResult], skipped_exit_codes: Collection[int]
-) -> dict[str, str]:
-    """Return the JUnit attributes that total `runs`: tests, failures, errors, skipped and time.
-
-    A run whose exit code is in `skipped_exit_codes` counts as skipped.
-    """
-    tags = [_choose_tag(run, skipped_exit_codes) for run in runs if run.exit_code != EXIT_OK]
+def _count_cases(element: xml.Element) -> dict[str, str]:
+    """Return the attributes that total the cases in an element, by result and in time."""
+    cases = list(element.iter("testcase"))
+    tags = [child.tag for case in cases for child in case]
     skipped = tags.count("skipped")
     return {
-        "tests": str(len(runs)),
+        "tests": str(len(cases)),
         "failures": str(tags.count("failure")),
         "errors": str(tags.count("error")),
         **({"skipped": str(skipped)} if skipped else {}),
-        "time": f"{sum(run.duration_s for run in runs):.3f}",
+        "time": f"{sum(float(case.get('time', 0)) for case in cases):.3f}",
     }
 
 
-def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.Element:
-    """Build the JUnit `testcase` element of one run.
+def _build_episode_case(run: RunResult, episode: EpisodeCase) -> xml.Element:
+    name = f"{_sanitize_xml(episode.name)}, {_name_run(run.seed, run.driver, run.cell)}"
+    case = xml.Element("testcase", classname=run.plan, name=name, time=f"{episode.duration_s:.3f}")
+    if episode.tag:
+        message = _sanitize_xml(episode.message)
+        problem = xml.SubElement(case, episode.tag, type=episode.type, message=message)
+        problem.text = _sanitize_xml(episode.text)
+    return case
+
+
+def _build_test_case(
+    run: RunResult, skipped_exit_codes: Collection[int], episodes: Sequence[EpisodeCase]
+) -> xml.Element:
+    """Build the JUnit `testcase` element of one run, which has the time that its `episodes` leave.
 
     The run is marked as skipped if its exit code is in `skipped_exit_codes`.
     """
+    if run.episode_table.has_other_runs:
+        run = replace(run, results=omit_early_end(run.results))
+        run = replace(run, evidence=replace(run.evidence, gaps=run.gaps))
     name = _name_run(run.seed, run.driver, run.cell)
-    case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
+    duration_s = max(0, get_test_duration(run) - sum(episode.duration_s for episode in episodes))
+    case = xml.Element("testcase", classname=run.plan, name=name, time=f"{duration_s:.3f}")
     caveats = [("disabled", str(check)) for check in run.evidence.disabled]
     caveats += [("gap", str(gap)) for gap in run.gaps]
     if caveats:
@@ -207,6 +235,7 @@ def _build_problem(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.E
         tag, type=EXIT_DESCRIPTIONS[run.exit_code], message=_sanitize_xml(message)
     )
     lines = [
+        *describe_findings(run, list(enumerate(run.episode_table.findings, 1))),
         *reasons,
         *([f"Directory: {run.directory}"] if run.directory else []),
         *([f"Reproduce: {run.reproduce}"] if run.reproduce else []),
