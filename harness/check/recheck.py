@@ -40,7 +40,6 @@ from weaklink.harness.check.run_checks import checkers_for_partial_run
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.server_settings import DatabaseSettings
-from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.migration import has_changed_rules, read_plan_format
 from weaklink.harness.plan.schema import Plan
@@ -88,7 +87,9 @@ class _SavedFacts(Struct, frozen=True):
     episode_table: EpisodeTable = EpisodeTable()
 
 
-def recheck_run(run_dir: Path, *, accept_gaps: Sequence[str] = ()) -> CheckedRun:
+def recheck_run(
+    run_dir: Path, *, accept_gaps: Sequence[str] = (), is_own_run: bool = False
+) -> CheckedRun:
     """Check a saved history again, without running any user code named in its plan.
 
     The exits of nodes are judged from their saved facts. Results that only the driver can give,
@@ -98,11 +99,13 @@ def recheck_run(run_dir: Path, *, accept_gaps: Sequence[str] = ()) -> CheckedRun
     Args:
         run_dir: The directory of the saved run.
         accept_gaps: The gaps to accept in addition to those that the plan accepts.
+        is_own_run: Whether this command has just saved the run. Its user code may then run again.
 
     Raises:
         UserError: If `run_dir` is not a readable run directory.
     """
-    return _recheck(run_dir, load_run(run_dir), accept_gaps, budget=None, on_verdict=None)
+    run = load_run(run_dir)
+    return _recheck(run_dir, run, accept_gaps, None, None, imports_plugins=is_own_run)
 
 
 def recheck_with_evidence(
@@ -145,11 +148,13 @@ def _recheck(
     accept_gaps: Sequence[str],
     budget: TimeBudget | None,
     on_verdict: Callable[[CheckedRun], None] | None,
+    *,
+    imports_plugins: bool = False,
 ) -> CheckedRun:
     run = run._replace(plan=replace(run.plan, accept_gaps=(*run.plan.accept_gaps, *accept_gaps)))
     unchecked = _restore_run(run_dir, run)
     try:
-        checkers = build_recheck_checkers(run.plan, run.history)
+        checkers = build_recheck_checkers(run.plan, run.history, imports_plugins=imports_plugins)
     except PlanError as error:
         return _with_results(unchecked, {}, f"the checks cannot be repeated: {error.issues[0]}")
     saved_results = run.results.get("results", {})
@@ -337,13 +342,16 @@ def _warn_about_early_end(run: StoredRun, error: ErrorInfo | None) -> tuple[str,
     return ()
 
 
-def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
-    """Return the checkers with which to check a saved run again, without importing user code.
+def build_recheck_checkers(
+    plan: Plan, history: History, *, imports_plugins: bool = False
+) -> dict[str, Checker]:
+    """Return the checkers with which to check a saved run again.
 
     Any deliberately seeded bug is removed from the plan, because checkers must not know about it.
 
     Raises:
-        PlanError: If the plan is no longer valid, or if its checkers are user code.
+        PlanError: If the plan is no longer valid, or if its checkers are user code, unless
+            it `imports_plugins`.
     """
     plan = replace(
         plan,
@@ -351,9 +359,9 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
         system=without_bug(plan.system),
         workload=without_bug(plan.workload),
     )
-    resolved = ResolvedPlan(plan, imports_plugins=False, history=history)
+    resolved = ResolvedPlan(plan, imports_plugins=imports_plugins, history=history)
     unbuilt = plan.checkers if resolved.valid_workload else (plan.workload.name, *plan.checkers)
-    if plugins := list(filter(is_import_path, unbuilt)):
+    if plugins := [name for name in unbuilt if not resolved.may_build(name)]:
         message = f"{plugins[0]!r} is user code, which is imported only when the plan is run"
         raise_plan_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
 

@@ -21,6 +21,7 @@ from weaklink.harness.report.text import github as text, junit
 from weaklink.harness.report.text.github import GitHubLinks
 from weaklink.harness.results import failure_db
 from weaklink.harness.results.job_status import JobStatus, load_job_status
+from weaklink.harness.results.latest_tests import load_latest_tests
 from weaklink.harness.results.run_directory import safe_read_bytes
 from weaklink.harness.results.triage import REGRESSED, FailureGroup, load_triage
 
@@ -95,7 +96,8 @@ def publish_results(
         triage = load_triage(results_dir)
 
     write_index(results_dir, job)  # To add the issues, and because a killed search wrote none.
-    summary = text.format_job_summary(triage, links, errors, job)
+    tests = load_latest_tests(results_dir, triage, text.MAX_TABLES)
+    summary = text.format_job_summary(triage, links, errors, job, tests)
     if not in_actions:
         return Publication(summary, [], errors, job)
     _append_job_summary(os.environ["GITHUB_STEP_SUMMARY"], summary)

@@ -20,7 +20,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import replace
 
-from weaklink.checker.proof.gaps import Gap
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.analysis.time_use import TimeUse
 from weaklink.harness.base.error_codes import ErrorCode
@@ -65,7 +65,7 @@ MAX_LOOP_GAP = timedelta(minutes=1)
 AwareDatetime = Annotated[datetime, Meta(tz=True)]
 RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
 
-_OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
+_OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts|episode) (?:'[^']*'|[^\s'])+")
 _RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
 _REPLAYED_DIRECTORY = re.compile(rf" replay .*?([^/' ]+/{_RUN_DIRECTORY_PATTERN.pattern}[^/' ]*)")
 _REPEATED_DIRECTORY = re.compile(
@@ -81,6 +81,20 @@ class _SavedCheck(Struct, frozen=True):
     verdict: str = ""
     message: str | None = None
     summary: str = ""
+
+
+class _SavedFinding(Struct, frozen=True):
+    run: str = ""
+
+
+class _SavedTable(Struct, frozen=True):
+    """The fields of an `EpisodeTable` that tell which runs make up a test."""
+
+    findings: tuple[_SavedFinding, ...] = ()
+    runs: tuple[str, ...] = ()
+    main_run: str = ""
+    ops: int = 0
+    duration_s: Annotated[float, Meta(ge=0, le=1e8)] | None = None
 
 
 class _SavedOutcomes(Struct):
@@ -112,11 +126,19 @@ class SavedRunSummary(Struct):
     assertion_coverage: dict[str, AssertionCoverage] = {}
     cell: dict[str, str] = {}
     build: ProgramBuild = ProgramBuild()
+    episode_table: _SavedTable = _SavedTable()
     format_version: int = FORMAT_VERSION
     directory: str = ""
     start_time: datetime = datetime.min
     read_error: str = ""
     session_id: str = ""
+
+    @property
+    def main_directory(self) -> str:
+        """The `directory` of the main run of its test, which may be its own."""
+        if main_run := self.episode_table.main_run:
+            return f"{self.directory.partition('/')[0]}/{main_run}"
+        return self.directory
 
 
 class FailureStats(Struct, omit_defaults=True):
@@ -279,22 +301,40 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         if run.build:
             self._count_for_build(run, start_time, configurations, signature)
         if signature:
-            stats = FailureStats(
-                runs=1,
-                configurations=configurations,
-                first=start_time,
-                last=start_time,
-                exit_code=run.exit_code,
-                summary=run.summary,
-                reproduce=run.reproduce,
-                directory=directory,
-                remedy=run.remedy,
-                accepted_reason=run.accepted_reason,
-                is_deterministic=is_deterministic(run),
-                plans={run.plan: 1},
-                accepted_plans={run.plan: 1} if run.accepted_reason else {},
-            )
-            self._add_failure_stats(signature, stats)
+            self._add_failure(run, start_time, directory, signature, configurations)
+
+    def add_other_finding(self, run: SavedRunSummary) -> None:
+        """Add the failure of another run of the one test that these statistics have counted."""
+        if run.signature and run.signature not in self.failures:
+            configurations = dict.fromkeys(self.passed, 1)
+            for tally in self.builds:
+                tally.failed[run.signature] = len(configurations)
+            self._add_failure(run, run.start_time, run.directory, run.signature, configurations)
+
+    def _add_failure(
+        self,
+        run: RunResult | SavedRunSummary,
+        start_time: datetime,
+        directory: str,
+        signature: str,
+        configurations: dict[str, int],
+    ) -> None:
+        stats = FailureStats(
+            runs=1,
+            configurations=configurations,
+            first=start_time,
+            last=start_time,
+            exit_code=run.exit_code,
+            summary=run.summary,
+            reproduce=run.reproduce,
+            directory=directory,
+            remedy=run.remedy,
+            accepted_reason=run.accepted_reason,
+            is_deterministic=is_deterministic(run),
+            plans={run.plan: 1},
+            accepted_plans={run.plan: 1} if run.accepted_reason else {},
+        )
+        self._add_failure_stats(signature, stats)
 
     def _count_for_build(
         self,
@@ -500,11 +540,10 @@ def group_into_sessions(
     """
     tallies = list(campaigns)
     counted = {directory for tally in tallies for directory in tally.directories}
-    tallies += [
-        _tally_single_run(run)
-        for run in runs
-        if run.directory not in counted and run.exit_code != UNFINISHED
+    single_runs = [
+        run for run in runs if run.directory not in counted and run.exit_code != UNFINISHED
     ]
+    tallies += [_tally_test(main, others) for main, others in group_into_tests(single_runs)]
 
     tallies.sort(key=lambda tally: tally.started, reverse=True)
     if current_id:
@@ -554,11 +593,43 @@ def _is_in_earlier_session(
     )
 
 
-def _tally_single_run(run: SavedRunSummary) -> RunTally:
-    """Return run statistics that count only this run."""
-    tally = RunTally(run.start_time, run.start_time + timedelta(seconds=run.duration_s))
-    tally.session_id = run.session_id
-    tally.add_run(run, run.start_time, run.directory, run.signature)
+def group_into_tests(
+    runs: Sequence[SavedRunSummary],
+) -> list[tuple[SavedRunSummary, list[SavedRunSummary]]]:
+    """Return each main run with the other runs of its test. Most tests have no others.
+
+    A run whose main run has been deleted stands for itself, unless it passed: it had only some of
+    the episodes, so it must not count as a pass of the plan.
+    """
+    tests: dict[str, tuple[SavedRunSummary, list[SavedRunSummary]]] = {
+        run.directory: (run, []) for run in runs if not run.episode_table.main_run
+    }
+    orphans: list[tuple[SavedRunSummary, list[SavedRunSummary]]] = []
+    for run in runs:
+        if not run.episode_table.main_run:
+            continue
+        if run.main_directory in tests:
+            tests[run.main_directory][1].append(run)
+        elif run.exit_code != EXIT_OK:
+            orphans.append((run, []))
+    return [*tests.values(), *orphans]
+
+
+def _tally_test(main: SavedRunSummary, others: Sequence[SavedRunSummary]) -> RunTally:
+    """Return statistics that count a test as one run, which has the failure of each finding."""
+    table = main.episode_table
+    if len(table.runs) > 1 or table.main_run:  # Other runs had the episodes that it lacks.
+        gaps = tuple(gap for gap in main.evidence.gaps if gap.code != GapCode.RUN_NOT_FINISHED)
+        main = replace(main, evidence=_SavedEvidence(gaps))
+    ended = max(run.start_time + timedelta(seconds=run.duration_s) for run in (main, *others))
+    tally = RunTally(main.start_time, ended)
+    tally.session_id = main.session_id
+    tally.add_run(main, main.start_time, main.directory, main.signature)
+    runs_with_findings = {finding.run for finding in table.findings}
+    for run in others:
+        merge_coverage(tally.assertion_coverage, run.assertion_coverage)
+        if run.directory.partition("/")[2] in runs_with_findings:
+            tally.add_other_finding(run)
     return tally
 
 

@@ -107,7 +107,9 @@ def _save_revised_result(
 def _revise_report(run_dir: Path, result: RunResult) -> RunResult:
     """Write a run's report again, and return `result` with the graphs of that report."""
     run = recheck_run(run_dir)
-    if not run.results:  # The page needs the user's checkers, and would lose its proof.
+    if not run.results:  # The checks are the user's code.
+        run = recheck_run(run_dir, is_own_run=True)
+    if not run.results:  # The page would lose its proof.
         return result
     run = replace(
         run,

@@ -40,7 +40,7 @@ from weaklink.harness.report.rule_plots import RULE_PLOT
 from weaklink.harness.report.template_environment import create_jinja_env, read_stylesheet
 from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.attribution import SYSTEM
-from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary
+from weaklink.harness.results.campaign_stats import REVIEW_REASON, SavedRunSummary, group_into_tests
 from weaklink.harness.results.file_ownership import check_replaceable
 from weaklink.harness.results.headlines import capitalize_sentence, first_clause
 from weaklink.harness.results.job_status import JobStatus, load_session_status
@@ -101,7 +101,7 @@ _STATE_DESCRIPTIONS = {
 
 
 class RunTableRow(Struct, frozen=True):
-    """A saved run. `link` points to the run's report, or else to its directory."""
+    """A saved run, or the main run of a test. `link` leads to its report, or else its directory."""
 
     started: datetime
     plan: str
@@ -214,7 +214,8 @@ def write_index_page(results_dir: Path, executable: str, job: JobStatus | None =
     for number, group in enumerate(triage.groups, 1):
         cards_by_state.setdefault(group.state, []).append(_build_failure_card(group, number))
     sessions = triage.sessions[-MAX_SESSIONS:][::-1]
-    rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
+    tests = sorted(group_into_tests(triage.runs), key=lambda test: test[0].start_time)
+    rows = [_build_run_row(results_dir, main) for main, _ in reversed(tests)]
     results_dir.mkdir(parents=True, exist_ok=True)
     html = env.get_template("index.html.j2").render(
         style=stylesheet,
@@ -320,16 +321,20 @@ def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
     is_finished = run.exit_code in EXIT_DESCRIPTIONS
     has_report = os.path.exists(f"{results_dir}/{run.directory}/report.html")
     page = "report.html" if has_report else ""
+    table = run.episode_table
+    summary = run.summary or run.read_error or _describe_expected_anomaly(run)
+    if len(table.findings) > 1:
+        summary += f", and {pluralize(len(table.findings) - 1, 'more finding')}"
     return RunTableRow(
         started=run.start_time,
         plan=sanitize_line(run.plan),
         outcome=outcome,
         css_class=_CSS_CLASS_BY_OUTCOME.get(outcome, "unsure"),
-        summary=sanitize_line(run.summary or run.read_error or _describe_expected_anomaly(run)),
+        summary=sanitize_line(summary),
         seed=sanitize_line(str(run.seed)),
         driver=sanitize_line(run.driver),
-        duration=f"{run.duration_s:.1f} s" if is_finished else "",
-        op_count=f"{run.ops:,}" if is_finished else "",
+        duration=f"{table.duration_s or run.duration_s:.1f} s" if is_finished else "",
+        op_count=f"{table.ops or run.ops:,}" if is_finished else "",
         link=quote(os.fsencode(f"{run.directory}/{page}")),
         directory=run.directory,
         has_report=has_report,

@@ -7,21 +7,26 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from urllib.parse import quote, urlencode
 
 from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
 from weaklink.harness.base.text import join_truncated, pluralize
+from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.report.page.index_page import format_triage_title
 from weaklink.harness.report.text import failure_report
+from weaklink.harness.report.text.episode_markdown import format_overview
+from weaklink.harness.report.text.episode_overview import build_overview
+from weaklink.harness.report.text.episode_table import describe_totals
 from weaklink.harness.report.text.evidence import describe_gap_counts
 from weaklink.harness.report.text.markdown import escape_markdown, format_code_block
 from weaklink.harness.results.acceptance_history import AcceptanceStatus
 from weaklink.harness.results.job_status import JobStatus
+from weaklink.harness.results.latest_tests import LatestTest
 from weaklink.harness.results.triage import (
     ACTIVE_STATES,
     NEW,
@@ -37,6 +42,7 @@ from weaklink.harness.results.triage import (
 MAX_DETAILED_GROUPS = 10
 MAX_LISTED_GROUPS = 30
 MAX_SESSIONS = 7
+MAX_TABLES = 10
 MAX_ANNOTATIONS = 10  # The runner keeps this many errors of a step (ExecutionContext.cs).
 MAX_TITLE_CHARS = 200  # GitHub's limit for an issue is 256.
 MAX_BODY_CHARS = 60_000  # GitHub's limit is 65,536.
@@ -69,9 +75,13 @@ def select_active_groups(triage: TriageReport) -> list[FailureGroup]:
 
 
 def format_job_summary(
-    triage: TriageReport, links: GitHubLinks, notes: list[str], job: JobStatus | None = None
+    triage: TriageReport,
+    links: GitHubLinks,
+    notes: list[str],
+    job: JobStatus | None = None,
+    tests: Sequence[LatestTest] = (),
 ) -> str:
-    """Format the job summary as Markdown: the current failures, what is missing, and the past.
+    """Format the job summary as Markdown: `tests`, current failures, what is missing, and the past.
 
     If `job` has no results, the summary says only that. Otherwise `triage` must have a session.
     """
@@ -80,12 +90,13 @@ def format_job_summary(
     if job and not job.has_results:
         return "\n\n".join(parts + job_notes) + "\n"
 
+    parts += map(_format_test, tests)
     detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
     for group in detailed:
         parts += _format_group_details(group, links)
 
     notes = [*notes, *describe_gap_counts(triage.sessions[-1].gaps)]
-    if detailed and (job_notes or notes):
+    if (detailed or tests) and (job_notes or notes):
         parts.append("### Notes")
     parts += job_notes
     parts += [f"> {escape_markdown(note)}" for note in notes]
@@ -128,6 +139,16 @@ def format_job_summary(
             f"For details, [download the results]({links.run_url}#artifacts) and open `index.html`."
         )
     return "\n\n".join(parts) + "\n"
+
+
+def _format_test(test: LatestTest) -> str:
+    """Format a test's table of episodes, and its findings."""
+    run = test.run
+    overview = build_overview(test.table, None)
+    outcome = EXIT_DESCRIPTIONS.get(run.exit_code, "unfinished")
+    details = ", ".join(filter(None, [format_cell(run.cell), run.driver, f"seed {run.seed}"]))
+    heading = escape_markdown(f"{run.plan} ({details}): {outcome}, {describe_totals(test.table)}")
+    return f"### {heading}\n\n{format_overview(overview)}"
 
 
 def _name_session(session: SessionSummary) -> str:

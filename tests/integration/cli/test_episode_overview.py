@@ -10,14 +10,21 @@ from typing import Any
 from urllib.parse import unquote
 
 import pytest
+from msgspec.structs import replace
 
 from tests.integration.plans.test_finding_graphs import kill, make_failing_plan, run_saved
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.cli.main import main
+from weaklink.harness.history.history import History
+from weaklink.harness.interfaces.system import plugin
+from weaklink.harness.report import write_results_index
 from weaklink.harness.report.text.failure_report import render_standalone_markdown
+from weaklink.harness.results.campaign_stats import SavedRunSummary, describe_configuration
 from weaklink.harness.results.results_export import export_results
 from weaklink.harness.results.results_merge import copy_job_results
 from weaklink.harness.results.saved_table import load_table
+from weaklink.harness.results.triage import load_triage
 
 HOSTILE_NAME = "<script>|[a](b)"
 QUIET = {"episode": "quiet", "fault": "slow", "targets": "n2", "delay": "1ms", "duration": "100ms"}
@@ -132,3 +139,54 @@ def test_saved_table_gives_no_command_link_or_markup(
     for text in texts:
         assert "script" in text and not re.search("pwned|outside|/a.svg|\x1b", text)
     assert not any(re.search(r"(?<!\\)<script", text) for text in texts[1:])
+
+
+def test_triage_counts_a_test_once_and_shows_each_finding_with_its_plot(runs: list[Path]) -> None:
+    triage = load_triage(Path("results"))
+    (session,) = triage.sessions
+    assert (session.runs, session.failed, session.gaps) == (1, 1, {})
+    assert {group.run_dir for group in triage.groups} == set(runs[:2])
+    assert all(group.runs == 1 and group.plot for group in triage.groups)
+    assert "1 run saved" in write_results_index(Path("results")).read_text()
+
+
+def test_cluster_that_passed_is_no_pass_of_the_plan_even_without_its_main_run(
+    runs: list[Path],
+) -> None:
+    shutil.rmtree(runs[0])
+    (session,) = load_triage(Path("results")).sessions
+    assert (session.passed, session.failed) == (0, 1)
+
+
+def test_pass_of_one_episode_says_nothing_about_the_whole_plan() -> None:
+    whole = SavedRunSummary("store", driver="live", reproduce="weaklink run store.yaml")
+    part = replace(whole, reproduce=f"{whole.reproduce} --episode pause")
+    assert describe_configuration(part) != describe_configuration(whole)
+
+
+def test_github_summary_has_the_table_once(
+    runs: list[Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    edit_findings(runs[0] / "results.json", command="touch pwned")
+    main(["github"])
+    tests = capsys.readouterr().out.partition("### New")[0]
+    assert re.findall(r"(?m)^\| (. [\w-]+) \|", tests) == ["✗ kill-n3", "✗ kill-n1", "✓ quiet"]
+    assert set(re.findall(r"weaklink replay (\S+)", tests)) == {str(runs[0]), str(runs[1])}
+    assert "pwned" not in tests
+
+
+@plugin
+class SilentChecker:
+    """A user's checker, which `weaklink report` does not import."""
+
+    name = "silent"
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        return CheckResult(Verdict.VALID)
+
+
+def test_main_run_has_the_whole_table_if_the_plan_has_its_own_checker(tmp_path: Path) -> None:
+    plan = make_failing_plan("deaf", kill("n3"), QUIET, checkers=[f"{__name__}:SilentChecker"])
+    run_dir = run_saved(plan, tmp_path).directory
+    assert "| ✓ quiet |" in (run_dir / "failure.md").read_text()
