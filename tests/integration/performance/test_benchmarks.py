@@ -8,6 +8,7 @@ from bench.performance import page
 from bench.performance.checking.cases import CheckCase, write_history
 from bench.performance.scaling.cases import COMMAND_CASES, COMMANDS_WITHOUT_CASE
 from bench.performance.scaling.histories import HISTORIES
+from bench.performance.standard_test import count_own_samples
 from weaklink import check
 from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.cli.app import app
@@ -44,3 +45,8 @@ def test_update_replaces_only_the_text_of_one_benchmark() -> None:
     )
     updated = page.replace_section(template.format("1", "2", "3"), "b", "new")
     assert updated == template.format("1", "new", "3")
+
+
+def test_only_the_samples_of_a_server_are_not_weaklinks() -> None:
+    samples = ["weaklink 7", "python 7", "python 8", "node 8", "V8 Worker 8", "nft 9"]
+    assert count_own_samples(samples, "node") == {"controller": 2, "python": 1, "nft": 1}
