@@ -55,6 +55,7 @@ MIN_SHOWN_RECOVERY = SECOND  # The service check cannot time a quicker recovery 
 MAX_DETAIL_LINES = 12  # Enough for the end of a stack trace.
 _OK = EpisodeCell(Verdict.VALID)
 _UNKNOWN = EpisodeCell(Verdict.UNKNOWN)
+_NONE_SEEN = EpisodeCell(Verdict.UNKNOWN, ("none",))
 # An unknown verdict of these checks says nothing about the clients' answers.
 _RUN_CHECKS = END_OF_RUN_CHECKS | {COMPLETENESS_CHECK, FAULTS_CHECK, "stats"}
 # These checks also fail because a node has crashed.
@@ -123,7 +124,7 @@ def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False)
         return EpisodeRow(name, cells, (visit.place,), visit.end - visit.start)
 
     if outcome.recovery_time is None:
-        cells[Promise.RECOVERY] = _UNKNOWN
+        cells[Promise.RECOVERY] = _NONE_SEEN
     else:
         cells[Promise.WRITES_KEPT] = answers
         if _find_disturbance(plan, visit.header.name) is not Disturbance.NONE:
@@ -153,7 +154,7 @@ def _judge_failover(outcome: EpisodeEnd) -> EpisodeCell | None:
     if outcome.failover is FailoverOutcome.SERVED:
         return EpisodeCell(Verdict.VALID, time_ns=outcome.failover_time)
     if outcome.failover is FailoverOutcome.UNSERVED:
-        return EpisodeCell(Verdict.UNKNOWN, ("none",))
+        return _NONE_SEEN
     if outcome.failover is FailoverOutcome.ABSENT:
         return EpisodeCell(Verdict.VALID, ("none",))
     return None

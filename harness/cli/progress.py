@@ -149,17 +149,19 @@ class RunProgress:
 
 
 def show_run_progress(
-    plan: Plan, label: str, out: TextIO | None = None
+    plan: Plan, label: str, out: TextIO | None = None, first_status: str = "starting ..."
 ) -> RunProgressLines | RunProgressBar:
     """Return a progress display for a run: a bar if `out` is a terminal, and lines otherwise.
 
     `out` defaults to standard error. Use the display as a context manager, and pass its `update`
-    method as the run's status callback.
+    method as the run's status callback. Until its first call, a bar shows `first_status`.
     """
     out = out or _default_stream()
     label = sanitize_line(label)
     total = plan.time_limit
-    return RunProgressBar(label, total) if out.isatty() else RunProgressLines(label, total, out)
+    if out.isatty():
+        return RunProgressBar(label, total, first_status)
+    return RunProgressLines(label, total, out)
 
 
 @contextmanager
@@ -223,11 +225,11 @@ class RunProgressLines:
 class RunProgressBar:
     """A run's progress as a bar on the terminal's last line, which is removed at the end."""
 
-    def __init__(self, label: str, total: Nanos) -> None:
+    def __init__(self, label: str, total: Nanos, first_status: str) -> None:
         self._total = total
         self._progress = RunProgress()
         self._display = _make_rich_progress(auto_refresh=False)
-        self._task = self._display.add_task(label, total=total, status="starting ...")
+        self._task = self._display.add_task(label, total=total, status=first_status)
 
     def __enter__(self) -> RunProgressBar:
         self._display.start()

@@ -12,12 +12,7 @@ from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block
 from weaklink.harness.cli.live_table import LiveTable
-from weaklink.harness.cli.progress import (
-    RunProgressBar,
-    RunProgressLines,
-    show_activity,
-    show_run_progress,
-)
+from weaklink.harness.cli.progress import show_activity, show_run_progress
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.schema import Plan
@@ -52,7 +47,7 @@ def run_with_progress(
                 printed = summary.Printed.STATUS_LINE
             stack.enter_context(show_activity("  writing the report ..."))
 
-    display = _show_progress(plan)
+    display = show_run_progress(plan, _format_label(plan))
     with ExitStack() as stack:
         stack.enter_context(display)
         on_verdict = print_status if prints_status else None
@@ -61,16 +56,17 @@ def run_with_progress(
 
 
 def run_with_table(
-    test: TestFunction, options: RunOptions, runnable: Plan | BuiltPlan
+    test: TestFunction, options: RunOptions, runnable: Plan | BuiltPlan, *, jobs: int
 ) -> RunResult:
     """Call `test` for a plan with episodes, and print each row of its table as the episode ends.
 
-    After an interrupt, this prints the findings so far.
+    After an interrupt, this prints the findings so far. `jobs` is the number of clusters at once.
     """
     plan = as_plan(runnable)
     episodes = list_episode_names(plan)
     title = f"{plan.name}: {pluralize(len(episodes), 'episode')} ({plan.driver}, seed {plan.seed})"
-    with _show_progress(plan) as display:
+    status = "starting ..." if jobs == 1 else f"on {jobs} clusters"
+    with show_run_progress(plan, _format_label(plan), first_status=status) as display:
         live = LiveTable(title, episodes, display.make_room)
         options = replace(options, on_status=display.update, on_table=live.update)
         try:
@@ -92,6 +88,6 @@ def _print_interrupted(plan: Plan, table: EpisodeTable, options: RunOptions) -> 
     echo(format_block(f"INTERRUPTED  {plan.name}  ({describe_totals(table)})", lines))
 
 
-def _show_progress(plan: Plan) -> RunProgressLines | RunProgressBar:
+def _format_label(plan: Plan) -> str:
     details = filter(None, [format_cell(plan.cell_labels), f"seed {plan.seed}"])
-    return show_run_progress(plan, f"{plan.name} ({', '.join(details)})")
+    return f"{plan.name} ({', '.join(details)})"

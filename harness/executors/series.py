@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from functools import partial
 
 from msgspec.structs import replace
@@ -61,7 +62,7 @@ def run_test(
         if jobs > 1:
             _run_in_parallel(built, options, execute, results, jobs, fail_fast=fail_fast)
         else:
-            _run_series(built, options, execute, results, fail_fast=fail_fast)
+            _run_series(built, options, execute, results.append, fail_fast=fail_fast)
     except KeyboardInterrupt:
         if results:
             _conclude(built.plan, results, time.monotonic() - started_s)
@@ -73,11 +74,11 @@ def _run_series(
     built: BuiltPlan,
     options: RunOptions,
     execute: RunFunction,
-    results: list[RunResult],
+    on_result: Callable[[RunResult], None],
     *,
     fail_fast: bool,
 ) -> None:
-    """Run a plan and its continuations, and append each result to `results` as it arrives."""
+    """Run a plan and its continuations, and pass on each result as it arrives."""
     runnable: Plan | BuiltPlan | None = built
     table = EpisodeTable()
     while runnable:
@@ -94,8 +95,8 @@ def _run_series(
             unfinished = tuple(list_episode_names(plan))
         table = replace(table, unfinished=unfinished)
         own_table = replace(result.episode_table, unfinished=unfinished)
-        results.append(replace(result, episode_table=own_table))
-        if options.on_table:
+        on_result(replace(result, episode_table=own_table))
+        if options.on_table and (table.rows or table.findings):
             options.on_table(table)
         if options.retention is Retention.ALL:  # Only a new finding needs a report.
             options = replace(options, retention=Retention.HISTORIES, started=None)
@@ -135,32 +136,32 @@ def _run_in_parallel(
     shares = spread_episodes(built.plan, built.system, jobs)
     tables = [EpisodeTable(unfinished=tuple(list_episode_names(share))) for share in shares]
     publish: TableCallback = options.on_table or (lambda table: None)
+    names = list_episode_names(built.plan)
 
-    def on_progress(share: Plan, table: EpisodeTable) -> None:
-        tables[shares.index(share)] = table
-        publish(merge_tables(tables, [name for each in tables for name in each.unfinished]))
+    def on_progress(share: Plan, news: EpisodeTable | RunResult) -> None:
+        if isinstance(news, RunResult):
+            results.append(news)
+            return
+        tables[shares.index(share)] = news
+        unfinished = {name for table in tables for name in table.unfinished}
+        publish(merge_tables(tables, sorted(unfinished, key=names.index)))
 
     detached = replace(options, on_status=None, on_verdict=None, on_table=None)
     run_share = partial(_run_share, detached, execute, fail_fast)
-    for item in filter(None, poll_unordered(run_share, shares, jobs, run_timeout, on_progress)):
-        _, share, outcome = item
-        if isinstance(outcome, list):
-            results += outcome
-        else:
-            results.append(as_run_result(outcome, share, options.command))
-        if fail_fast and any(result.exit_code for result in results):
-            return
+    with closing(poll_unordered(run_share, shares, jobs, run_timeout, on_progress)) as endings:
+        for _, share, error in filter(None, endings):
+            if error:
+                results.append(as_run_result(error, share, options.command))
+            if fail_fast and any(result.exit_code for result in results):
+                return
 
 
-def _run_share(
-    options: RunOptions, execute: RunFunction, fail_fast: bool, plan: Plan
-) -> list[RunResult]:
+def _run_share(options: RunOptions, execute: RunFunction, fail_fast: bool, plan: Plan) -> None:
+    """Run a series in a worker, and send its tables and results to the parent."""
     from weaklink.harness.executors.process_pool import send_progress
 
-    results: list[RunResult] = []
     options = replace(options, on_table=send_progress)
-    _run_series(build_plan(plan), options, execute, results, fail_fast=fail_fast)
-    return results
+    _run_series(build_plan(plan), options, execute, send_progress, fail_fast=fail_fast)
 
 
 def _conclude(plan: Plan, results: Sequence[RunResult], duration_s: float) -> RunResult:

@@ -148,7 +148,7 @@ def run_and_print(
     options = make_run_options(plan, overrides, command)
     test = partial(run_test, execute=run_catching_errors, fail_fast=fail_fast, jobs=jobs)
     if can_print and plan.stops_after_failed_visit and plan.test_count == 1 and not is_quiet():
-        outcome = run_in_user_namespace(partial(run_with_table, test, options), runnable)
+        outcome = run_in_user_namespace(partial(run_with_table, test, options, jobs=jobs), runnable)
         printed = summary.Printed.TABLE
     else:
         outcome, printed = run_in_user_namespace(
