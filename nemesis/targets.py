@@ -29,6 +29,8 @@ TOGETHER = "together"
 OTHERS = "others"
 SOME_OTHERS = "some-others"
 RELATIVE_TARGETS = (OTHERS, SOME_OTHERS)  # In an episode, these depend on its first fault.
+BUSIEST = "busiest"
+RANKS = (BUSIEST, "second-node", "third-node")  # In an episode, these stand in for roles.
 PARTITION_SHAPES = ("majorities-ring", "bridge", "one-way")
 _NODE_NAME = re.compile(r"[a-z][\w-]*?(?<!\d)(0|[1-9]\d*)")
 _REFERENCE = re.compile(r"nodes\(([\w-]+)\)")
@@ -41,6 +43,7 @@ class NameKind(Enum):
 
     NODE = auto()
     ROLE = auto()  # One holder of the role.
+    RANK = auto()  # A node that an episode chooses by its traffic.
     COUNT = auto()  # A number of random nodes.
     PRIMARIES = auto()  # All nodes that claim to be leader or head, in any epoch.
     OTHERS = auto()  # In `groups`, all nodes that no other name selects.
@@ -53,6 +56,7 @@ class NameKind(Enum):
 
 KIND_BY_KEYWORD = {
     **dict.fromkeys(ROLE_TARGETS, NameKind.ROLE),
+    **dict.fromkeys(RANKS, NameKind.RANK),
     **dict.fromkeys(COUNT_TARGETS, NameKind.COUNT),
     **dict.fromkeys(PARTITION_SHAPES, NameKind.SHAPE),
     "primaries": NameKind.PRIMARIES,

@@ -60,6 +60,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
         rounds: How many rounds must pass in a row.
         max_keys: How many of the workload's keys are checked at most.
         interval: The shortest time between two requests.
+        may_hurry: Whether `interval` applies only after a round has failed.
         first_retry_delay: The wait after a failed round. It doubles, up to `RETRY_DELAY`.
         timeout: How long the check waits for the system to serve, or for a write to show.
         start_timeout: How long it waits for a node that has not served since it was restarted.
@@ -73,6 +74,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     timeout: Nanos
     first_retry_delay: Nanos = RETRY_DELAY
     start_timeout: Nanos = 0
+    may_hurry: bool = False
     short_waits: ShortWaits = ShortWaits()
 
 
@@ -136,6 +138,7 @@ class ServiceCheck:
         report.lease = sequence.lease
         self._baseline_counts: dict[str, int] = {}  # How many nodes served each operation.
         self._last_sent: Nanos = 0
+        self._is_hurried = False
         self._used_threads: set[int] = set()  # Since the latest faults.
         self._met_old_connection = False  # In the current round.
         self._bound_operations: set[str] = set()  # Those of the steps that stay with one client.
@@ -290,6 +293,7 @@ class ServiceCheck:
         turn = streak = relapses = late_failures = 0
         streak_start = last_pass = runner.now
         failed_at: list[Nanos] = []
+        self._is_hurried = self._settings.may_hurry
         while True:
             needs_streak = streak < rounds * 2**relapses and (
                 streak < 2 or runner.now < streak_start + STREAK_TIME * 2**relapses
@@ -308,6 +312,7 @@ class ServiceCheck:
                 streak += 1
                 continue
 
+            self._is_hurried &= self._met_old_connection  # The system may limit the rate.
             # The wait for a write that was lost does not show for how long the system was down.
             is_lost = failure.symptom is ServiceSymptom.NO_EFFECT
             failed_at.append(started if is_lost else self._last_sent)
@@ -500,7 +505,7 @@ class ServiceCheck:
             self._report.setbacks.append((failed_at[0], failed_at[-1]))
 
     def _send(self, request: Op, thread: int, node: NodeId) -> Script[Call]:
-        if self._settings.interval:
+        if self._settings.interval and not self._is_hurried:
             yield gen.until(self._last_sent + self._settings.interval)
         if self._report.homes[thread] != node:
             request = replace(request, node=node)

@@ -22,7 +22,7 @@ from weaklink.harness.build.system_config import log_rules
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.interfaces.performance import LIMITS_CHECK
 from weaklink.harness.interfaces.system import is_import_path, short_name
-from weaklink.harness.plan.schema import Plan, list_package_names
+from weaklink.harness.plan.schema import NO_FAULT, Plan, list_package_names
 from weaklink.harness.results.outcomes import EVIDENCE_CHECK
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, DataEffect, get_fault_type
 from weaklink.nemesis.validation.kinds import has_data_effect
@@ -183,10 +183,10 @@ def _list_optional_effects(plan: Plan) -> set[str]:
     may_miss = [TORN_WRITE.name]
     if plan.system.name in STATE_MACHINE_SYSTEMS or plan.driver.is_simulated:
         may_miss.append(LOSE_UNSYNCED.name)
-    episodes = [fault.options.get("episode") for fault in plan.nemesis]
+    episodes = [fault.name != NO_FAULT and fault.options.get("episode") for fault in plan.nemesis]
     optional = set()
     for index, package in enumerate(list_package_names(plan)):
-        is_preparation = episodes[index] and episodes[index + 1 : index + 2] == [episodes[index]]
+        is_preparation = episodes[index] and episodes[index] in episodes[index + 1 :]
         if is_preparation or plan.nemesis[index].name in may_miss:
             optional.add(package)
     return optional

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import cycle
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,8 +41,9 @@ from weaklink.harness.interfaces.service_check import (
 )
 from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
-from weaklink.nemesis.episodes.pacing import POLL_INTERVAL, EpisodePacer, VisitResult
+from weaklink.nemesis.episodes.pacing import EpisodePacer, VisitResult
 from weaklink.nemesis.episodes.visits import EpisodeVisit, list_visits
+from weaklink.nemesis.episodes.waits import POLL_INTERVAL
 from weaklink.nemesis.recorded.episodes import (
     EPISODE_END_F,
     EPISODE_START_F,
@@ -160,7 +160,10 @@ class EpisodeStage:
         plan = self._built.plan
         visits = list_visits(plan, self._built.system)
         start = self._runner.now
-        for number, visit in enumerate(cycle(visits), 1):
+        number = 0
+        while True:
+            visit = visits[number % len(visits)]
+            number += 1
             elapsed = self._runner.now - start
             if self._is_over() or self.has_failed:
                 return
@@ -168,7 +171,10 @@ class EpisodeStage:
                 return
             if plan.episode_deadline is not None and elapsed > plan.episode_deadline:
                 return
-            yield record_struct(EPISODE_START_F, _make_header(visits, number))
+            # A visit stands for those that follow it and would be alike, and takes their number.
+            while self._is_redundant(visits, number):
+                number += 1
+            yield record_struct(EPISODE_START_F, _make_header(visit, visits, number))
             if self._built.workload.rounds:
                 outcome = yield from self._run_round(visit)
             else:
@@ -182,6 +188,13 @@ class EpisodeStage:
                 return  # Later faults could repair the damage.
             if outcome.skipped_faults and self._lacks_role(visit):
                 return  # The run cannot pass, and each later visit would wait for the role too.
+
+    def _is_redundant(self, visits: Sequence[EpisodeVisit], count: int) -> bool:
+        """Return whether the visit that follows the first `count` would repeat the previous one."""
+        index = count % len(visits)
+        if not index or visits[index].name != visits[index - 1].name:
+            return False
+        return self._pacer.is_redundant(visits[index])
 
     def _check_history(self, visit: EpisodeVisit) -> Script[bool]:
         """Have the history checked up to the end of a visit, and return whether it is valid.
@@ -301,9 +314,8 @@ class EpisodeStage:
         return _REPLICA_OUTCOMES[answer.value]
 
 
-def _make_header(visits: Sequence[EpisodeVisit], number: int) -> EpisodeStart:
+def _make_header(visit: EpisodeVisit, visits: Sequence[EpisodeVisit], number: int) -> EpisodeStart:
     """Return the record of the visit with this number, which exceeds their count if they repeat."""
     index = (number - 1) % len(visits)
-    visit = visits[index]
     visits_left = sum(later.name == visit.name for later in visits[index + 1 :])
     return EpisodeStart(visit.name, visit.target_text, number, len(visits), visits_left)

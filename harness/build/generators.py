@@ -358,6 +358,7 @@ class GeneratorBuilder:
             rounds=BUNDLED_ROUNDS if is_brief else ROUNDS,
             max_keys=BUNDLED_MAX_KEYS if is_brief else MAX_CHECKED_KEYS,
             interval=interval,
+            may_hurry=self._plan.has_episodes and self._plan.rate is None,
             first_retry_delay=FIRST_RETRY_DELAY if self._runs_processes else RETRY_DELAY,
             timeout=self._timeout,
             start_timeout=START_TIMEOUT if may_load_data else 0,

@@ -119,6 +119,32 @@ class CheckHealthCommand(Struct, frozen=True, gc=False):
     """
 
 
+class ListFilesCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to list the data files of some nodes.
+
+    It answers with the "state" observation NODES_INSPECTED, whose field `observed` maps each of
+    them to its `FileSizes`.
+    """
+
+    nodes: tuple[NodeId, ...]
+
+
+class CountMessagesCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to count the messages or packets that each node has handled so far.
+
+    It answers with the "state" observation NODES_INSPECTED, whose field `observed` has the counts
+    that it knows, by node.
+    """
+
+
+class RefreshRolesCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to ask for the nodes' roles, and then to answer NODES_INSPECTED."""
+
+
+InspectionCommand = ListFilesCommand | CountMessagesCommand | RefreshRolesCommand
+FileSizes = Mapping[str, int]  # In bytes, by the path in a node's data directory.
+
+NODES_INSPECTED = "nodes-inspected"
 REPLICAS_COMPARED = "replicas-compared"
 STATES_READ = "states-read"
 HEALTH_CHECKED = "health-checked"
@@ -139,6 +165,7 @@ DriverCommand = (
     | CheckReplicasCommand
     | ReadStatesCommand
     | CheckHealthCommand
+    | InspectionCommand
     | StopCommand
 )
 

@@ -6,7 +6,9 @@ other nodes have served updates, and heals them. If the faults have schedules in
 over in each visit.
 
 - `visits` lists a plan's visits.
-- `pacing` performs one, and learns from the clients' results when to continue.
+- `pacing` performs one. It is composed of `waits`, and of those in `outages` for a failover.
+- `observer` learns from the clients' results when to continue, and `effects` from the files.
+- `node_choice` stands in for the roles of a system that reports none.
 - `load` decides which clients send requests meanwhile, and `no_fault` is the entry `none`.
 - `schedules` runs the faults that have schedules.
 - `standard` has the episodes that `nemesis: standard` stands for.

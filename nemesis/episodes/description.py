@@ -60,4 +60,6 @@ def _describe_fault(fault: ComponentSpec, *, is_first: bool) -> str:
 def _format_value(value: object) -> str:
     if isinstance(value, dict) and TOGETHER in value:
         return join_with_conjunction(value[TOGETHER], "and")
+    if isinstance(value, list | tuple):
+        return join_with_conjunction(list(map(str, value)), "and")
     return str(value).lower() if isinstance(value, bool) else str(value)

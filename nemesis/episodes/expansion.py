@@ -8,20 +8,34 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import NO_FAULT, STANDARD_TEST, ComponentSpec, Plan
-from weaklink.nemesis.catalog import DataEffect, NodeEffect, get_declared_name, get_fault_type
+from weaklink.nemesis.catalog import (
+    IO_ERROR,
+    DataEffect,
+    NodeEffect,
+    get_declared_name,
+    get_fault_type,
+)
 from weaklink.nemesis.episodes.standard import (
     ONE_CLIENT,
     POWER_FAILURE,
+    StandardEpisode,
     count_nodes,
     list_replicas,
     list_standard_episodes,
     select_all_nodes,
+    select_other_services,
 )
-from weaklink.nemesis.episodes.visits import group_episodes
-from weaklink.nemesis.targets import OTHERS
+from weaklink.nemesis.episodes.visits import (
+    can_inspect_nodes,
+    group_episodes,
+    has_own_targets,
+    list_default_targets,
+)
+from weaklink.nemesis.targets import OTHERS, NameKind, NodeSetTarget, TargetName, dump_targets
 from weaklink.nemesis.tolerance import NO_LIMIT
 from weaklink.nemesis.validation.declarations import list_default_faults
 
@@ -53,7 +67,7 @@ def expand_standard_test(
         explain_unavailable: Says why this machine cannot inject a fault.
         has_independent_clients: Whether no client of the workload waits for another.
     """
-    expected = _list_expected_faults(system)
+    targets = list_default_targets(system, uses_ranks=can_inspect_nodes(plan, system))
     faults = []
     excluded = dict(plan.excluded_episodes)
     unavailable = {}
@@ -61,27 +75,25 @@ def expand_standard_test(
     def explain_excluded(fault: ComponentSpec) -> str:
         return _explain_untolerated(fault, plan, system) or explain_unsupported(fault)
 
-    for episode in list_standard_episodes(system):
-        names = {get_declared_name(fault.name, fault.options) for fault in episode.faults}
+    for episode in list_standard_episodes(system, targets):
+        if episode.name in excluded or not _applies_to(system, episode):
+            continue
         if episode.name == ONE_CLIENT and not has_independent_clients:
             continue
-        if episode.name in excluded or count_nodes(system) < episode.min_nodes:
+        if episode.is_optional and plan.driver.is_simulated:
             continue
-        if not names <= expected or len(list_replicas(system)) < episode.min_replicas:
-            continue
-        if reason := _find_reason(episode.faults, explain_excluded):
+        if similar := [name for name in episode.resembles if name in plan.excluded_episodes]:
+            excluded[episode.name] = plan.excluded_episodes[similar[0]]
+        elif reason := _find_reason(episode.faults, explain_excluded):
             excluded[episode.name] = reason
         elif reason := _find_reason(episode.faults, explain_unavailable):
-            unavailable[episode.name] = reason
+            (excluded if episode.is_optional else unavailable)[episode.name] = reason
         else:
             steps = list(episode.faults)
             obstacles = (explain_excluded, explain_unavailable)
             if not any(_find_reason(episode.preparations, explain) for explain in obstacles):
-                steps[:0] = episode.preparations
-            faults += [
-                ComponentSpec(step.name, {"episode": episode.name, **step.options})
-                for step in steps
-            ]
+                steps = [*episode.preparations, *(episode.prepared_faults or episode.faults)]
+            faults += _make_entries(episode.name, steps, targets)
 
     nemesis = []
     for entry in plan.nemesis:
@@ -89,6 +101,37 @@ def expand_standard_test(
     return replace(
         plan, nemesis=tuple(nemesis), excluded_episodes=excluded, unavailable_episodes=unavailable
     )
+
+
+def _applies_to(system: System, episode: StandardEpisode) -> bool:
+    """Return whether an episode makes sense for a system, so that its absence needs a reason."""
+    if count_nodes(system) < episode.min_nodes or len(list_replicas(system)) < episode.min_replicas:
+        return False
+    if episode.is_optional:
+        return isinstance(system, ExternalSystem) and not system.declares_refusals
+    names = {get_declared_name(fault.name, fault.options) for fault in episode.faults}
+    return names <= _list_expected_faults(system)
+
+
+def _make_entries(
+    episode: str, steps: Sequence[ComponentSpec], targets: Sequence[TargetName]
+) -> list[ComponentSpec]:
+    """Return the plan's entries for an episode. Without `targets`, it would visit every node."""
+    entries = []
+    for step in steps:
+        options = {"episode": episode, **step.options}
+        # Labels must be unique in a plan, which may also have episodes of its own.
+        if "label" in options:
+            options["label"] = f"{episode}-{options['label']}"
+        if "heals" in options:
+            options["heals"] = [f"{episode}-{label}" for label in options["heals"]]
+        entries.append(ComponentSpec(step.name, options))
+    first = entries[0]
+    has_ranks = any(name.kind is NameKind.RANK for name in targets)
+    if has_ranks and first.name != NO_FAULT and not has_own_targets(first):
+        visits = dump_targets([NodeSetTarget((name,)) for name in targets])
+        entries[0] = replace(first, options={**first.options, **visits})
+    return entries
 
 
 def _find_reason(faults: Sequence[ComponentSpec], explain: FaultObstacle) -> str:
@@ -108,7 +151,8 @@ def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> st
     fault_type = get_fault_type(fault.name, fault.options)
     excluded: Mapping[str, str] = capabilities.excluded_faults
     names = [fault_type.name]
-    if fault_type.data_effect is DataEffect.LOSES_UNSYNCED:
+    hits_all = fault.options.get("targets") in (select_all_nodes(system), OTHERS)
+    if fault_type.data_effect is DataEffect.LOSES_UNSYNCED or (fault_type is IO_ERROR and hits_all):
         names += ["kill", "lose-unsynced"]  # It is a crash, and worse.
     if reason := next(filter(None, map(excluded.get, names)), ""):
         return reason
@@ -117,7 +161,7 @@ def _explain_untolerated(fault: ComponentSpec, plan: Plan, system: System) -> st
     if isinstance(system, StdioSystem) and fault_type.node_effect is NodeEffect.DOWN:
         if "kill" not in {entry.fault for entry in plan.fuzz.list_tolerated()}:
             return _NO_STORAGE
-    if fault.options.get("targets") in (select_all_nodes(system), OTHERS):
+    if hits_all or fault.options.get("targets") == select_other_services(system):
         for name in names:
             limit = capabilities.tolerated_faults.get(name, NO_LIMIT)
             if limit.minority_only:
@@ -129,7 +173,8 @@ def find_name_errors(plan: Plan, system: System) -> Iterator[OptionError]:
     """Yield an error for each name of an episode that wrongly is, or is not, a standard one."""
     if not (plan.has_standard_test or plan.excluded_episodes):
         return
-    names = [episode.name for episode in list_standard_episodes(system)]
+    episodes = list_standard_episodes(system, list_default_targets(system))
+    names = [episode.name for episode in episodes]
     for name, entries in group_episodes(plan.nemesis):
         if name in names and plan.has_standard_test:
             message = f"the standard test has an episode {name!r}: choose another name"

@@ -9,6 +9,9 @@ from weaklink.harness.generator.gated import WorkloadGate
 from weaklink.harness.history.node_state import NodeId
 
 IdleClients = Mapping[NodeId, slice]  # Which of the clients of each node must not send requests.
+HALF = slice(1, None, 2)
+ALL_BUT_ONE = slice(1, None)
+ALL = slice(None)
 
 
 class ClientLoad:
@@ -39,11 +42,9 @@ class ClientLoad:
         self._gate.max_pending = max_pending
 
     def send_volley(self, size: int) -> None:
-        """Send `size` requests at once, and then none until the next volley or `restore`."""
+        """Send `size` requests at once, and then none until the next volley or `end_volleys`."""
         self._gate.quota = size
 
-    def restore(self) -> None:
-        """Let all clients send at the plan's rate."""
-        self.reserve({})
-        self.limit(None)
+    def end_volleys(self) -> None:
+        """Let the clients send at the plan's rate again."""
         self._gate.quota = None

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness import generator as gen
-from weaklink.harness.base.options import Options, PositiveDuration, convert_options
+from weaklink.harness.base.options import Duration, Options, convert_options
 from weaklink.nemesis.schedule.composite import CompositeNemesis
 from weaklink.nemesis.schedule.package import DEFAULT_EPISODE_DURATION, NemesisPackage
 
@@ -21,11 +21,16 @@ class NoFaultOptions(Options):
         duration: For how long the clients run.
         concurrency: How many requests may be pending at a time. Without it, the clients send
             volleys of simultaneous requests.
+        heals: The labels of earlier faults of the episode, which end in this order. `duration`
+            then counts from when the nodes serve, and with 0s the next fault follows at once.
+        failovers: Replaces `duration` with this multiple of the time that a failover has taken.
     """
 
     episode: Annotated[str, Meta(pattern=r"^[\w-]+$")]
-    duration: PositiveDuration = DEFAULT_EPISODE_DURATION
+    duration: Duration = DEFAULT_EPISODE_DURATION
     concurrency: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+    heals: tuple[str, ...] = ()
+    failovers: Annotated[float, Meta(gt=0, le=100)] | UnsetType = UNSET
 
 
 def build_empty_package(entry: Mapping[str, Any], name: str) -> NemesisPackage:

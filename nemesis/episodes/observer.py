@@ -28,24 +28,24 @@ class ServiceObserver:
     that of a lock which is held. This sets the pace of an episode, and never gives a verdict.
 
     Attributes:
-        has_served: Whether an update has been sent and served since the last `watch`.
         fault_reports: The latest report of each package.
         first_targets: The nodes that each package has hit first, until the dictionary is cleared.
         reported_roles: The roles that any node has had.
         roles: The latest role of each node.
         asked_nodes: The nodes to which a request has been sent since the last `watch`.
         lost_nodes: The nodes that have exited by themselves, and that nothing has restarted.
+        served_count: How many updates have been sent and served since the last `watch`.
         outage: The time from the first update since the last `watch` until one was served.
     """
 
     def __init__(self, report: ServiceReport) -> None:
-        self.has_served = False
         self.fault_reports: dict[str, FaultReport] = {}
         self.first_targets: dict[str, tuple[NodeId, ...]] = {}
         self.reported_roles: set[str] = set()
         self.roles: dict[NodeId, str] = {}
         self.asked_nodes: set[NodeId] = set()
         self.lost_nodes: set[NodeId] = set()
+        self.served_count = 0
         self.outage: Nanos = 0
         self._first_update: Nanos | None = None
         self._report = report
@@ -57,14 +57,24 @@ class ServiceObserver:
 
     def watch(self, ignored_nodes: Collection[NodeId] = ()) -> None:
         """Start over, and from now on disregard what `ignored_nodes` serve."""
-        self.has_served = False
         self.asked_nodes.clear()
+        self.served_count = 0
         self.outage = 0
         self._first_update = None
         self._ignored_nodes = ignored_nodes
         self._pending.clear()
         self._recent_keys.clear()
         self._served_keys.clear()
+
+    @property
+    def has_served(self) -> bool:
+        """Whether an update has been sent and served since the last `watch`."""
+        return self.served_count > 0
+
+    @property
+    def pending_count(self) -> int:
+        """How many of the requests since the last `watch` have no answer yet."""
+        return len(self._pending)
 
     def has_stalled_key(self) -> bool:
         """Return whether clients keep updating a key that has not been served since `watch`."""
@@ -123,5 +133,5 @@ class ServiceObserver:
             return
         if not self.has_served and self._first_update is not None:
             self.outage = completion.time - self._first_update
-        self.has_served = True
+        self.served_count += 1
         self._served_keys.add(invocation.key)

@@ -6,14 +6,15 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec
-from weaklink.nemesis.episodes.visits import list_default_targets, list_tested_services
-from weaklink.nemesis.targets import ONE_OF, OTHERS, SOME_OTHERS, TOGETHER, TargetName
+from weaklink.nemesis.episodes.visits import list_tested_services
+from weaklink.nemesis.targets import ONE_OF, OTHERS, RANKS, SOME_OTHERS, TOGETHER, TargetName
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 ONE_CLIENT = "one-client"
@@ -29,19 +30,30 @@ class StandardEpisode(Struct, frozen=True):
         name: Its name in plans and reports.
         faults: Its faults, without which it is left out.
         preparations: Faults that precede them, if they can be injected, to widen a race.
+        prepared_faults: What then replaces `faults`, if anything.
         min_nodes: The fewest nodes on which it makes sense.
         min_replicas: The same for the nodes of the first service.
+        resembles: The episodes whose exclusion also excludes it, because it has their faults.
+        is_optional: Whether only a user's program gets it, without declaring its faults. It is no
+            gap if the machine cannot run it.
     """
 
     name: str
     faults: tuple[ComponentSpec, ...]
     preparations: tuple[ComponentSpec, ...] = ()
+    prepared_faults: tuple[ComponentSpec, ...] = ()
     min_nodes: int = 1
     min_replicas: int = 1
+    resembles: tuple[str, ...] = ()
+    is_optional: bool = False
 
 
 def _fault(name: str, duration: str = "", **options: Any) -> ComponentSpec:
     return ComponentSpec(name, {**options, "duration": duration} if duration else options)
+
+
+def _heal(*labels: str, **options: Any) -> ComponentSpec:
+    return _fault(NO_FAULT, heals=list(labels), **options)
 
 
 # They return in reverse order, so the first majority includes the visited node.
@@ -66,61 +78,126 @@ def select_all_nodes(system: System) -> str | dict[str, list[str]]:
     return {TOGETHER: services} if services else "all"
 
 
-def _list_core_episodes(system: System) -> Iterator[StandardEpisode]:
-    """Yield the episodes that visit each node or role, and those that hit all nodes."""
+def _list_core_episodes(system: System, targets: Sequence[TargetName]) -> Iterator[StandardEpisode]:
+    """Yield the episodes that visit each of `targets`, and those that hit all nodes."""
     timeout = DEFAULT_CLIENT_TIMEOUT
     if isinstance(system, ExternalSystem):
         timeout = system.client_settings.timeout
     # A node that forwards a request gives up a little before its client does.
     lag = {"delay": _format(0.9 * timeout), "clients": False}
     all_nodes = select_all_nodes(system)
+    first = {"targets": str(targets[0])}
 
     # What is wrong without concurrency, or without faults, is the easiest to debug.
-    yield StandardEpisode(ONE_CLIENT, (_fault(NO_FAULT, "500ms", concurrency=1),))
-    yield StandardEpisode("no-faults", (_fault(NO_FAULT, "1s"),))
+    yield StandardEpisode(ONE_CLIENT, (_fault(NO_FAULT, "300ms", concurrency=1),))
+    yield StandardEpisode("no-faults", (_fault(NO_FAULT, "600ms"),))
     # An old leader runs beside a new one, and its clients stay with it.
-    yield StandardEpisode("isolate", (_fault("partition", "2s"),), min_nodes=2)
+    yield StandardEpisode("isolate", (_fault("partition", "1500ms"),), min_nodes=2)
     # It returns while its clients still wait for updates that the others have replaced, and while
     # it is close enough to catch up without a snapshot. The latency leaves requests at every stage.
-    brief_partition = _fault("partition", "50ms")
-    latency = _fault("slow", "300ms", delay="40ms", clients=False)
-    yield StandardEpisode("isolate-briefly", (brief_partition,), (latency,), min_nodes=2)
+    steps: tuple[ComponentSpec, ...] = (
+        _fault("partition", "50ms", label="brief"),
+        _heal("brief", duration="300ms"),
+    )
+    latency = _fault("slow", "200ms", delay="40ms", clients=False)
+    yield StandardEpisode("isolate-briefly", steps, (latency,), min_nodes=2)
     # It wakes up with requests waiting, just after it was replaced.
-    yield StandardEpisode("pause", (_fault("pause", "500ms"),))
+    yield StandardEpisode("pause", (_fault("pause", "300ms"),))
+    # It is late but not replaced, so it gets requests and their retries. Then it is replaced, and
+    # hears of that while its own messages are still on their way.
+    hesitation = _fault("pause", "300ms", failovers=0.7, label="hesitation", **first)
+    slow_speech = _fault("slow", "300ms", failovers=2.2, direction="outbound", **lag)
+    steps = (hesitation, _heal("hesitation", duration="50ms"), slow_speech)
+    yield StandardEpisode("late-leader", steps, min_replicas=2, resembles=("pause", "slow-replica"))
     # Replies come too late, so that requests are repeated although they took effect.
-    slow_inbound = _fault("slow", _format(1.2 * timeout), direction="inbound", **lag)
+    slow_inbound = _fault("slow", _format(timeout), direction="inbound", **lag)
     yield StandardEpisode("slow-replica", (slow_inbound,), min_nodes=2)
     # It dies with updates that no other node has.
-    slow_outbound = _fault("slow", "500ms", direction="outbound", **lag)
+    slow_outbound = _fault("slow", "300ms", direction="outbound", **lag)
     preparations = (slow_outbound,) if count_nodes(system) > 1 else ()
     yield StandardEpisode("crash", (_fault("kill", "200ms"),), preparations)
-    # It recovers from a damaged log, and has much to catch up on.
-    slow_disk = _fault("slow-disk", "700ms", delay="300ms")
-    yield StandardEpisode("torn-write", (_fault("torn-write", "2s"),), (slow_disk,))
+    # It recovers from a damaged log, and what the others sent it in the meantime is lost.
+    tear = _fault("torn-write", "1500ms", awaits="snapshot")
+    yield StandardEpisode("torn-write", (tear,), (_await_split_write(),))
     # It is behind, perhaps with a longer log, and is part of the first majority to return.
     yield StandardEpisode(
         "stale-candidate", (_fault("partition", "1ms"), *_KILL_OTHERS), min_nodes=2
     )
+    # The same, but it restarts before the others, so that it is the first to stand for election.
+    steps = (
+        _fault("partition", "1ms", label="stale", **first),
+        _fault("kill", "0s", targets=SOME_OTHERS),
+        _fault("kill", "0s", targets=OTHERS),
+        _fault("kill", "0s", label="candidate"),
+        _heal("stale", "candidate", duration="100ms", failovers=0.25),
+    )
+    yield StandardEpisode(
+        "stale-restart", steps, min_replicas=3, resembles=("stale-candidate", "crash-all")
+    )
     # No node has more than what it has synced, and the others' disks stall. It returns last.
     slow_disks = (
-        _fault("slow-disk", "200ms", delay="50ms"),
-        _fault("slow-disk", "500ms", delay="2s", targets=OTHERS),
+        _fault("slow-disk", "100ms", delay="50ms"),
+        _fault("slow-disk", "400ms", delay="2s", targets=OTHERS),
     )
     power_cuts = (_fault("lose-unsynced", "0s"), _fault("lose-unsynced", "100ms", targets=OTHERS))
     yield StandardEpisode(POWER_FAILURE, power_cuts, slow_disks)
-    # No node can repair another's log, and each reads its own again before a snapshot replaces it.
-    all_slow = _fault("slow-disk", "700ms", delay="300ms", targets=all_nodes)
-    crashes = (_fault("torn-write", "100ms", targets=all_nodes), _fault("kill", "100ms"))
-    yield StandardEpisode("torn-write-all", crashes, (all_slow,))
+    yield _make_torn_write_all(system, targets[0])
     # No node has more than what it has handed to the operating system.
-    yield StandardEpisode("crash-all", (_fault("kill", "200ms", targets=all_nodes),), min_nodes=2)
-    restart = _fault("restart", targets=all_nodes, node_interval="500ms")
+    yield StandardEpisode("crash-all", (_fault("kill", "100ms", targets=all_nodes),), min_nodes=2)
+    restart = _fault("restart", targets=all_nodes, node_interval="200ms")
     yield StandardEpisode("rolling-restart", (restart,))
 
 
-def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
+def _await_split_write(**options: Any) -> ComponentSpec:
+    """Return a slow disk that lasts for enough syncs of single records to fill a sector."""
+    return _fault("slow-disk", "1500ms", delay="150ms", awaits="split-write", **options)
+
+
+def _make_torn_write_all(system: System, leader: TargetName) -> StandardEpisode:
+    """Return the episode in which no node can repair another's log.
+
+    Each reads its own log a second time, before a snapshot replaces it.
+    """
+    all_nodes = select_all_nodes(system)
+    crashes = (_fault("torn-write", "0s", targets=all_nodes), _fault("kill", "0s"))
+    episode = StandardEpisode("torn-write-all", crashes, (_await_split_write(targets=all_nodes),))
+    if len(system.nodes) < 3 or list_tested_services(system):
+        return episode
+    # Followers write in step, so all their writes can be torn at once. The leader's log would
+    # repair theirs, so it stays down in between.
+    preparations = (
+        _fault("slow-disk", "0s", delay="50ms", targets=str(leader)),
+        _await_split_write(targets=OTHERS),
+    )
+    crashes_of_followers = (
+        _fault("torn-write", "0s", targets=OTHERS, label="torn"),
+        _fault("torn-write", "0s"),
+        _heal("torn", duration="50ms"),
+        _fault("kill", "0s", targets=OTHERS),
+    )
+    return replace(episode, preparations=preparations, prepared_faults=crashes_of_followers)
+
+
+def _list_failing_disks(system: System) -> Iterator[StandardEpisode]:
+    """Yield the episodes in which no node can store anything, and all then restart.
+
+    A node may exit or refuse requests until then, so only what it has acknowledged matters.
+    """
+    for call in ("write", "sync"):
+        steps = (
+            _fault(
+                "io-error", "200ms", call=call, targets=select_all_nodes(system), label="errors"
+            ),
+            _heal("errors", duration="0s"),
+            _fault("kill", "0s"),
+        )
+        yield StandardEpisode(f"failed-{call}", steps, resembles=("crash-all",), is_optional=True)
+
+
+def _list_further_episodes(
+    system: System, targets: Sequence[TargetName]
+) -> Iterator[StandardEpisode]:
     """Yield an episode for each other fault that a system may declare. Most have one visit."""
-    targets = list_default_targets(system)
     first = {"targets": str(targets[0])}
     prefix = f"{targets[0].service}." if targets[0].service else ""
     limits = system.capabilities.tolerated_faults
@@ -128,16 +205,34 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
     def single(name: str, fault: ComponentSpec, min_replicas: int = 1) -> StandardEpisode:
         return StandardEpisode(name, (fault,), min_replicas=min_replicas)
 
-    # The others have compacted what it lacks, and it is part of the first majority to return.
-    long_partition = _fault("partition", "6s", **first)
-    yield StandardEpisode("far-behind", (long_partition, *_KILL_OTHERS), min_replicas=2)
+    # The others have compacted what it lacks, and it is part of the first majority to return. The
+    # rest of that majority then gives way to nodes that are behind, so that it has to lead.
+    steps = (
+        _fault("partition", "5s", awaits="snapshot", label="behind", **first),
+        _fault("kill", "0s", targets=SOME_OTHERS, label="bystanders"),
+        _fault("kill", "0s", targets=OTHERS, label="donors"),
+        _heal("behind", "donors", duration="100ms"),
+        _fault("kill", "0s", targets=OTHERS),
+        _heal("bystanders", duration="100ms"),
+    )
+    yield StandardEpisode("far-behind", steps, min_replicas=2)
+    # What coordinates the replicas restarts while one of them is out.
+    if coordinators := select_other_services(system):
+        steps = (
+            _fault("partition", "100ms", **first),
+            _fault("kill", "0s", targets=coordinators, label="coordinators"),
+            _heal("coordinators", duration="500ms"),
+        )
+        yield StandardEpisode(
+            "two-services", steps, min_replicas=2, resembles=("isolate", "crash", "crash-all")
+        )
     # A leader that keeps a follower may take that for a quorum.
     minority: Any = f"{prefix}minority"
-    if [name.word for name in targets[:2]] == ["leader", "follower"]:
+    if [name.word for name in targets[:2]] in (["leader", "follower"], list(RANKS[:2])):
         minority = {TOGETHER: [str(name) for name in targets[:2]]}
     yield single("isolate-minority", _fault("partition", "2s", targets=minority), 5)
     cut = _select_partial_cuts(system, targets)
-    yield single("partial-partition", _fault("partition", "2s", **cut), 3)
+    yield single("partial-partition", _fault("partition", "1s", failovers=2.5, **cut), 3)
     if not isinstance(system, ExternalSystem):  # TCP would hide all of this from a program.
         effects = {"loss": 0.1, "duplicate": 0.3, "reorder": 0.3, "delay": "20ms", "jitter": "20ms"}
         yield single(
@@ -178,15 +273,25 @@ def _list_further_episodes(system: System) -> Iterator[StandardEpisode]:
 def _select_partial_cuts(system: System, targets: Sequence[TargetName]) -> dict[str, Any]:
     """Return the options with which some nodes lose each other, while another reaches them all.
 
-    Followers may never talk to each other. Without roles there are therefore two visits, which
-    together cut a link of every node.
+    Followers may never talk to each other. If the leader is unknown, there are therefore two
+    visits, which together cut a link of every node.
     """
-    if list(map(str, targets[:2])) == ["leader", "follower"]:
-        return {"links": [["leader", "follower"]]}
+    ends = list(map(str, targets[:2]))
+    if ends in (["leader", "follower"], list(RANKS[:2])):
+        return {"links": [ends]}
+    if ends == ["leader"]:  # The system does not report its followers.
+        return {"links": [["leader", RANKS[1]]]}
     replicas = list_replicas(system)
     inner = list(replicas[1:-1])
     cuts = [{end: inner} | {node: [end] for node in inner} for end in (replicas[0], replicas[-1])]
     return {"targets": {ONE_OF: cuts}}
+
+
+def select_other_services(system: System) -> str | dict[str, list[str]]:
+    """Return the target for the managers or the other services of a system, or ""."""
+    if others := list_tested_services(system)[1:]:
+        return {TOGETHER: others}
+    return "manager" if system.managers and "manager" in system.roles else ""
 
 
 def _select_files(limit: FaultLimit) -> dict[str, str]:
@@ -198,6 +303,13 @@ def _format(duration: float) -> str:
     return format_duration(rounded).replace(" ", "")
 
 
-def list_standard_episodes(system: System) -> list[StandardEpisode]:
-    """Return all episodes in order, including those that the system does not tolerate."""
-    return [*_list_core_episodes(system), *_list_further_episodes(system)]
+def list_standard_episodes(system: System, targets: Sequence[TargetName]) -> list[StandardEpisode]:
+    """Return all episodes in order, including those that the system does not tolerate.
+
+    `targets` are the roles, ranks or nodes that an episode visits unless it names its own.
+    """
+    return [
+        *_list_core_episodes(system, targets),
+        *_list_failing_disks(system),
+        *_list_further_episodes(system, targets),
+    ]

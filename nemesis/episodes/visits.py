@@ -11,12 +11,14 @@ from msgspec.structs import replace
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, is_episodic
 from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.runtime.triggers import END_SUFFIX, START_KEYS
 from weaklink.nemesis.schedule.package import EpisodeSchedule, NemesisPackage
 from weaklink.nemesis.targets import (
+    RANKS,
     RELATIVE_TARGETS,
     TARGET_KEYS,
     GrudgeTarget,
@@ -26,6 +28,7 @@ from weaklink.nemesis.targets import (
     Target,
     TargetName,
     dump_targets,
+    list_names,
     parse_targets,
 )
 
@@ -114,6 +117,11 @@ def has_own_targets(fault: ComponentSpec) -> bool:
     return not fault.options.keys().isdisjoint(TARGET_KEYS)
 
 
+def can_inspect_nodes(plan: Plan, system: System) -> bool:
+    """Return whether the driver can show the files and the traffic of the nodes."""
+    return isinstance(system, ExternalSystem | StdioSystem) and not plan.driver.is_simulated
+
+
 def list_tested_services(system: System) -> list[str]:
     """Return the services that episodes visit, or none if the system has only one.
 
@@ -131,29 +139,38 @@ def list_tested_services(system: System) -> list[str]:
     )
 
 
-def list_default_targets(system: System) -> list[TargetName]:
-    """Return each role of each service, or each of its nodes if it reports no roles."""
+def list_default_targets(system: System, *, uses_ranks: bool = False) -> list[TargetName]:
+    """Return each role of each service, or each of its nodes if it reports no roles.
+
+    With `uses_ranks`, the ranks take the place of three nodes or more.
+    """
     services = list_tested_services(system)
     if not services or not isinstance(system, ExternalSystem):
         chains = system.capabilities.chains
         has_short_chains = bool(chains) and max(map(len, chains)) < _REPLICA_ROLES["middle"]
         roles = system.roles - {"middle"} if has_short_chains else system.roles
-        return _list_service_targets("", system.nodes, system.managers, roles)
+        return _list_service_targets("", system.nodes, system.managers, roles, uses_ranks)
     targets = []
     for service in services:
         nodes = system.services[service]
         replicas = system.service_of(nodes[0])
-        targets += _list_service_targets(service, nodes, (), replicas.roles)
+        targets += _list_service_targets(service, nodes, (), replicas.roles, uses_ranks)
     return targets
 
 
 def _list_service_targets(
-    service: str, nodes: Sequence[NodeId], managers: Sequence[NodeId], roles: frozenset[str]
+    service: str,
+    nodes: Sequence[NodeId],
+    managers: Sequence[NodeId],
+    roles: frozenset[str],
+    uses_ranks: bool,
 ) -> list[TargetName]:
     held = [role for role, size in _REPLICA_ROLES.items() if role in roles and len(nodes) >= size]
     if "head" in held and "follower" in held:
         held.remove("follower")  # Of the servers that coordinate a chain, visit only the leader.
-    if len(nodes) == 1 or not held:
+    if uses_ranks and not held and len(nodes) >= len(RANKS):
+        targets = [TargetName(NameKind.RANK, rank, service) for rank in RANKS]
+    elif len(nodes) == 1 or not held:
         targets = [TargetName(NameKind.NODE, node) for node in nodes]
     else:
         targets = [TargetName(NameKind.ROLE, role, service) for role in held]
@@ -188,11 +205,35 @@ def find_episode_errors(plan: Plan) -> Iterator[OptionError]:
             yield OptionError(("nemesis", entries[0], "episode"), message, OptionCode.CONFLICT)
         seen.add(name)
         faults = {index: plan.nemesis[index] for index in entries}
+        yield from _check_references(faults)
         if any(map(has_schedule, faults.values())):
             yield from _check_schedules(name, faults)
         elif (word := faults[entries[0]].options.get("targets")) in RELATIVE_TARGETS:
             message = f"`{word}` needs an earlier fault in its episode"
             yield OptionError(("nemesis", entries[0], "targets"), message, OptionCode.CONFLICT)
+
+
+def _check_references(faults: Mapping[int, ComponentSpec]) -> Iterator[OptionError]:
+    """Yield an error for each misplaced rank, and each label in `heals` that names no fault."""
+    labels: list[object] = []
+    for index, fault in faults.items():
+        heals = fault.options.get("heals")
+        for label in heals if isinstance(heals, list | tuple) else ():
+            if label not in labels:
+                message = f"no earlier fault of the episode has the label {label!r}"
+                yield OptionError(("nemesis", index, "heals"), message, OptionCode.UNKNOWN_NAME)
+        if labels or has_schedule(fault):
+            for rank in _list_ranks(fault):
+                message = f"only the first fault of an episode without schedules can target {rank}"
+                yield OptionError(("nemesis", index, *rank.path), message, OptionCode.CONFLICT)
+        labels.append(fault.options.get("label"))
+
+
+def _list_ranks(fault: ComponentSpec) -> list[TargetName]:
+    try:
+        return list_names(parse_targets(fault.options), NameKind.RANK)
+    except OptionError:
+        return []  # The fault's own validation reports that.
 
 
 def _check_schedules(name: str, faults: Mapping[int, ComponentSpec]) -> Iterator[OptionError]:

@@ -28,6 +28,7 @@ class EpisodeStart(Struct, frozen=True):
         name: The episode's name in the plan.
         target: The node, role or count that it visits, such as "leader".
         number: Its position in the run, from 1. It exceeds `total` if the episodes repeat.
+            A visit that stands for the next ones, which would be alike, has the last position.
         total: How many episodes the plan has, counting each visit.
         visits_left: How many more visits this episode has, before the next one begins.
     """
@@ -158,7 +159,7 @@ def count_episodes(episodes: Sequence[RecordedEpisode]) -> EpisodeTotals:
     """Return the totals of all episodes of a history."""
     if not episodes:
         return EpisodeTotals()
-    finished = sum(1 for episode in episodes if episode.outcome)
+    finished = max((episode.header.number for episode in episodes if episode.outcome), default=0)
     return EpisodeTotals(finished, episodes[0].header.total, episodes[-1].end - episodes[0].start)
 
 

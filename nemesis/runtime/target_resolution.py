@@ -92,7 +92,7 @@ def _choose_nodes(
     free = [node for node in candidates if node not in taken]
     eligible = list(filter(is_eligible, free)) if is_eligible else free
     match name.kind:
-        case NameKind.ROLE:
+        case NameKind.ROLE | NameKind.RANK:
             return [rng.choice(eligible or free)] if free else []
         case NameKind.COUNT:
             return _sample_count(name.word, candidates, eligible, view, rng)
@@ -126,7 +126,7 @@ def list_candidates(name: TargetName, view: ClusterView) -> Sequence[NodeId]:
     match name.kind:
         case NameKind.NODE | NameKind.CLIENTS:
             return (name.word,)
-        case NameKind.COUNT:
+        case NameKind.COUNT | NameKind.RANK:
             return replicas
         case NameKind.OTHERS:
             return replicas if name.service else (*view.nodes, *view.managers)

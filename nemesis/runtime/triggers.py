@@ -15,7 +15,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from posixpath import dirname
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
@@ -149,6 +149,7 @@ def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[Option
 
 
 Trigger = EventPattern | TriggerEvent
+AwaitedEffect = Literal["snapshot", "split-write"]
 
 
 class ScheduleOptions(Options):
@@ -172,11 +173,17 @@ class ScheduleOptions(Options):
         trigger_delay: The time between the trigger, or else `follows`, and the injection.
         not_before: Inject only once, on the first trigger at or after this time.
         until: The time at which the fault is healed, and after which it is not injected again.
-        label: A name by which later faults refer to this one, in `follows` and `nodes(LABEL)`.
+        label: A name by which later faults refer to this one, in `follows`, `nodes(LABEL)` and
+            `heals`.
         follows: Inject only once, after the fault with this label has started, or with `LABEL.end`,
             after it has ended. With a `trigger`, wait for the first event from then on.
         trigger_timeout: How long a fault that `follows` another waits for its trigger, before it
             is injected without one.
+        failovers: In an episode without schedules, the fault waits for no failover, and lasts
+            this multiple of the time that one has taken. Before the first, it lasts `duration`.
+        awaits: In such an episode, the fault lasts until the files of a live program show this,
+            but at most for `duration`: a `snapshot` of the other nodes, or a `split-write` of its
+            own nodes, which a power failure can tear.
     """
 
     episode: str | UnsetType = UNSET
@@ -191,6 +198,8 @@ class ScheduleOptions(Options):
     label: str | UnsetType = UNSET
     follows: str | UnsetType = UNSET
     trigger_timeout: PositiveDuration | UnsetType = UNSET
+    failovers: Annotated[float, Meta(gt=0, le=100)] | UnsetType = UNSET
+    awaits: AwaitedEffect | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield errors for conflicting or missing schedule keys, and for invalid triggers."""
@@ -225,10 +234,14 @@ class ScheduleOptions(Options):
 
     def _check_pacing(self, given: set[str]) -> Iterator[OptionError]:
         if self.is_paced:
-            for key in sorted(given & {"label", "until"}):
+            if "until" in given:
                 message = "in an episode, requires a schedule such as `at`"
-                yield OptionError((key,), message, OptionCode.MISSING_KEY)
-        elif self.duration == 0:
+                yield OptionError(("until",), message, OptionCode.MISSING_KEY)
+            return
+        for key in sorted(given & {"failovers", "awaits"}):
+            message = "applies only in an episode without schedules"
+            yield OptionError((key,), message, OptionCode.CONFLICT)
+        if self.duration == 0:
             message = "must be longer than 0s, except in an episode without schedules"
             yield OptionError(("duration",), message, OptionCode.OUT_OF_RANGE)
 

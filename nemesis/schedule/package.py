@@ -33,7 +33,7 @@ from weaklink.nemesis.faults.options import (
     FaultOptions,
 )
 from weaklink.nemesis.runtime.link_selector import SELECTOR_KEYS
-from weaklink.nemesis.runtime.triggers import ScheduleOptions
+from weaklink.nemesis.runtime.triggers import AwaitedEffect, ScheduleOptions
 from weaklink.nemesis.schedule.chains import FaultChains, FaultLabel, WaitingFault
 from weaklink.nemesis.schedule.composite import CompositeNemesis
 from weaklink.nemesis.schedule.final_heals import FinalHeals
@@ -56,6 +56,8 @@ class EpisodePart(Struct, frozen=True):
 
     injections: FaultInjections
     duration: Nanos
+    failovers: float | None = None
+    awaits: AwaitedEffect | None = None
 
 
 class EpisodeSchedule(Struct, frozen=True):
@@ -233,7 +235,8 @@ def _make_episode_part(
     if not schedule.is_paced:
         return EpisodeSchedule(create_schedule, _has_end(fault, schedule))
     default = min(fault.default_duration or DEFAULT_EPISODE_DURATION, DEFAULT_EPISODE_DURATION)
-    return EpisodePart(injections, default if schedule.duration is UNSET else schedule.duration)
+    duration = default if schedule.duration is UNSET else schedule.duration
+    return EpisodePart(injections, duration, schedule.failovers or None, schedule.awaits or None)
 
 
 def _has_end(fault: FaultDefinition, schedule: ScheduleOptions) -> bool:

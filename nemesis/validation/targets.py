@@ -72,6 +72,8 @@ def read_targets(
     targets = parse_targets(options, scope.services)
     errors = list(_check_bare_list(targets))
     kinds = _NODE_KINDS
+    if "episode" in options:  # `find_episode_errors` says where in an episode.
+        kinds |= {NameKind.RANK}
     if selects_links:
         kinds |= {NameKind.SHAPE}
         errors += _find_conflicts(options, targets)
@@ -80,7 +82,7 @@ def read_targets(
             case GroupsTarget():
                 errors += _check_groups(target)
             case PairsTarget():
-                errors += _check_pairs(target)
+                errors += _check_pairs(target, kinds & {NameKind.RANK})
             case GrudgeTarget():
                 errors += _check_grudge(target)
             case ShapeTarget():
@@ -167,8 +169,8 @@ def _check_groups(target: GroupsTarget) -> Iterator[OptionError]:
         yield OptionError(("groups",), error.message, error.code)
 
 
-def _check_pairs(target: PairsTarget) -> Iterator[OptionError]:
-    kinds = (NameKind.NODE, NameKind.ROLE, NameKind.CLIENTS)
+def _check_pairs(target: PairsTarget, further_kinds: Collection[NameKind]) -> Iterator[OptionError]:
+    kinds = (NameKind.NODE, NameKind.ROLE, NameKind.CLIENTS, *further_kinds)
     for first, second in target.pairs:
         if unknown := [end for end in (first, second) if end.service or end.kind not in kinds]:
             message = f"expected two nodes such as [n1, n2], got [{first}, {second}]"

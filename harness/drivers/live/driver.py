@@ -33,6 +33,7 @@ from weaklink.harness.history.op import TRACE_F, Op, observation
 from weaklink.harness.interfaces.driver import (
     HEALTH_CHECKED,
     NODE_LOST,
+    NODES_INSPECTED,
     REPLICAS_BEHIND,
     REPLICAS_COMPARED,
     REPLICAS_DIFFER,
@@ -43,14 +44,17 @@ from weaklink.harness.interfaces.driver import (
     CheckReplicasCommand,
     ClockSpan,
     CompareReplicasCommand,
+    CountMessagesCommand,
     DriverCommand,
     DriverConfig,
     DriverResult,
     DriverStatus,
     DumpStacksCommand,
     InjectCommand,
+    InspectionCommand,
     InterpreterPort,
     InvokeCommand,
+    ListFilesCommand,
     ReadStatesCommand,
     WakeCommand,
 )
@@ -294,6 +298,8 @@ class LiveRun:
             self._spawn_injection(self._read_states())
         elif isinstance(command, CheckHealthCommand):
             self._spawn_injection(self._check_health())
+        elif isinstance(command, InspectionCommand):
+            self._spawn_injection(self._inspect_nodes(command))
         else:
             self._finished.set_result(None)
 
@@ -336,6 +342,16 @@ class LiveRun:
     async def _check_health(self) -> None:
         problems = await self._cluster.check_health()
         self._on_observation(observation("state", HEALTH_CHECKED, observed=problems))
+
+    async def _inspect_nodes(self, command: InspectionCommand) -> None:
+        observed: object = None
+        if isinstance(command, ListFilesCommand):
+            observed = await self._cluster.list_files(command.nodes)
+        elif isinstance(command, CountMessagesCommand):
+            observed = await self._cluster.count_messages()
+        else:
+            await self._cluster.refresh_roles()
+        self._on_observation(observation("state", NODES_INSPECTED, observed=observed))
 
     async def _submit(self, op: Op) -> None:
         await self._cluster.file_watcher.wait_until_held(op)

@@ -12,12 +12,13 @@ The addresses of external programs depend on their hosts; see `ExternalNetwork`.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Protocol, runtime_checkable
 
 from weaklink.harness.drivers.live.links.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
-from weaklink.nemesis.actions import DropLinks, ShapeLinks
+from weaklink.nemesis.actions import CLIENTS, DirectedLink, DropLinks, ShapeLinks
 
 
 class NetworkFabric:
@@ -53,9 +54,22 @@ class NetworkFabric:
     async def close(self) -> None:
         """Release this network's resources. Its helper processes are stopped by their hosts."""
 
+    def count_messages(self) -> Mapping[NodeId, int]:
+        """Return how many messages each node has exchanged with others, if the fabric sees them."""
+        return {}
+
     async def collect_traffic(self) -> dict[str, int]:
         """Return named counters of the traffic carried so far, for the run's metrics."""
         return {}
+
+
+def sum_peer_messages(counts: Mapping[DirectedLink, int]) -> Counter[NodeId]:
+    """Return how many messages each node has sent to other nodes, or received from them."""
+    totals: Counter[NodeId] = Counter()
+    for link, count in counts.items():
+        if CLIENTS not in link:
+            totals.update(dict.fromkeys(link, count))
+    return totals
 
 
 class DirectFabric(NetworkFabric):

@@ -7,6 +7,7 @@ import contextlib
 import socket
 import struct
 import sys
+from collections import Counter
 from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from random import Random
 from typing import NamedTuple, Protocol
@@ -193,6 +194,7 @@ class RelayGroup:
         self._tasks: set[asyncio.Task[None]] = set()
         self._connections: dict[asyncio.Task[None], RelayedConnection] = {}
         self.forwarded_chunks = 0
+        self.chunks_by_link: Counter[DirectedLink] = Counter()
 
     async def close(self) -> None:
         """Close all relays and their connections."""
@@ -307,6 +309,7 @@ class RelayGroup:
             await self._wait_for_delivery(direction)
             deliver_at = max(deliver_at, loop.time() + self._sample_delay_s(link))
             self.forwarded_chunks += 1
+            self.chunks_by_link[link] += 1
             if deliver_at > loop.time():
                 loop.call_at(deliver_at, write_if_open, writer, data)
             else:

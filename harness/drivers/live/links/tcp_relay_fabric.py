@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_HINT
 from weaklink.harness.drivers.live.links import peer_identity
-from weaklink.harness.drivers.live.links.fabric import NetworkFabric
+from weaklink.harness.drivers.live.links.fabric import NetworkFabric, sum_peer_messages
 from weaklink.harness.drivers.live.links.tcp_info import read_tcp_activity
 from weaklink.harness.drivers.live.links.tcp_relay import (
     AbandonedConnectionError,
@@ -133,6 +133,10 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             source: {target: find_route(source, target) for target in addresses}
             for source in (*addresses, CLIENTS)
         }
+
+    def count_messages(self) -> Counter[NodeId]:
+        """Return how many chunks of data each node has exchanged with others."""
+        return sum_peer_messages(self.chunks_by_link)
 
     def _identify_source(
         self, sock: socket.socket, identify_caller: Callable[[socket.socket], NodeId]

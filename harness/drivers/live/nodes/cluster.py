@@ -11,6 +11,7 @@ import contextlib
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from itertools import chain, repeat
 from typing import Any
 
@@ -37,10 +38,12 @@ from weaklink.harness.drivers.live.nodes.supervisor import (
     NodeSupervisor,
 )
 from weaklink.harness.drivers.live.nodes.trigger_poller import poll_triggers
+from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.host import NativeProcess, ProcessHandle
 from weaklink.harness.drivers.live.platforms.placement import Placement, RunSetup
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
+from weaklink.harness.interfaces.driver import FileSizes
 from weaklink.harness.interfaces.node_exits import (
     DiskTrouble,
     ExitRecord,
@@ -238,6 +241,31 @@ class LiveCluster(ABC):
     async def check_health(self) -> dict[NodeId, str]:
         """Return why each running node that fails its health check does so."""
         return {}
+
+    async def refresh_roles(self) -> None:  # noqa: B027
+        """Bring `roles` up to date, if the nodes do not report each change themselves."""
+
+    async def list_files(self, nodes: Iterable[NodeId]) -> dict[NodeId, FileSizes]:
+        """Return the sizes of the data files of those of `nodes` whose hosts answer."""
+        sizes: dict[NodeId, FileSizes] = {}
+        for node in nodes:
+            member = self._nodes[node]
+            with suppress(InfrastructureError):  # A lost host is reported elsewhere.
+                stats = await member.host.call(host_files.stat_files, member.data_dir)
+                sizes[node] = {name: size for name, (_, _, size) in stats.items()}
+        return sizes
+
+    async def count_messages(self) -> dict[NodeId, int]:
+        """Return how many messages each node has handled, or else its host's network packets."""
+        if counts := self.fabric.count_messages():
+            return dict(counts)
+        packets = {}
+        for node, member in self._nodes.items():
+            if member.process:
+                with suppress(InfrastructureError):
+                    pid = member.process.pid
+                    packets[node] = await member.host.call(host_files.count_packets, pid)
+        return packets
 
     async def capture_final_states(self) -> None:
         """Take the states that `collect_final_states` returns, although the run continues."""

@@ -180,6 +180,18 @@ def stat_files(directory: str) -> dict[str, list[int]]:
     return dict(sorted(stats.items()))
 
 
+def count_packets(pid: int) -> int:
+    """Return how many packets have entered and left the network of a process, or 0 if unknown."""
+    total = 0
+    with suppress(OSError):
+        for line in Path(f"/proc/{pid}/net/dev").read_text().splitlines():
+            device, separator, counters = line.partition(":")
+            if separator and device.strip() != "lo":
+                fields = counters.split()
+                total += int(fields[1]) + int(fields[9])  # Received, and sent.
+    return total
+
+
 def remove_if_empty(path: str) -> None:
     """Delete a file if it exists and is empty."""
     file = Path(path)

@@ -41,7 +41,7 @@ from weaklink.harness.drivers.live.programs.prerequisites import (
     check_programs,
     check_upgrades,
 )
-from weaklink.harness.drivers.live.programs.probes import ReadinessProbe, poll_role
+from weaklink.harness.drivers.live.programs.probes import PollTimer, ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.programs.program_upload import upload_programs
 from weaklink.harness.drivers.live.programs.starter import NodeStarter
 from weaklink.harness.drivers.live.programs.state_reader import StateReader
@@ -118,6 +118,7 @@ class ExternalCluster(LiveCluster):
             config.recovery_time,
         )
         self._launcher = self._create_launcher()
+        self._role_timers: dict[NodeId, PollTimer] = {}
         self._probe = ReadinessProbe(
             system, network, self._is_held_back, backs_off=not config.is_sandboxed
         )
@@ -212,8 +213,13 @@ class ExternalCluster(LiveCluster):
                     self.roles,
                     self.platform.role_interval_s,
                     self._adapter_failures,
+                    self._role_timers.setdefault(member.name, PollTimer()),
                 )
             )
+
+    async def refresh_roles(self) -> None:
+        """Ask each node for its role now, instead of relying on the latest poll."""
+        await asyncio.gather(*(timer.demand_poll() for timer in self._role_timers.values()))
 
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""

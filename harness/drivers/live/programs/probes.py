@@ -210,6 +210,30 @@ class ReadinessProbe:
         return error.with_context(hint="\n".join(hints))
 
 
+class PollTimer:
+    """Times the polls of one node, and lets another task demand one at once."""
+
+    def __init__(self) -> None:
+        self._is_demanded = asyncio.Event()
+        self._has_ended = asyncio.Event()  # Of the poll that follows the latest demand.
+        self._current: asyncio.Event | None = None
+
+    async def rest(self, interval_s: float) -> None:
+        """End a poll, and wait until the next is due or demanded."""
+        if self._current:
+            self._current.set()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(interval_s):
+                await self._is_demanded.wait()
+        self._is_demanded.clear()
+        self._current, self._has_ended = self._has_ended, asyncio.Event()
+
+    async def demand_poll(self) -> None:
+        """Wait until a poll has ended that began after this call."""
+        self._is_demanded.set()
+        await self._has_ended.wait()
+
+
 async def poll_role(
     member: ClusterMember,
     system: ExternalSystem,
@@ -217,6 +241,7 @@ async def poll_role(
     roles: RoleTracker,
     interval_s: float,
     adapter_failures: AdapterFailures,
+    timer: PollTimer,
 ) -> None:
     """Poll a node forever for its role, such as leader, and record the role in `roles`.
 
@@ -254,7 +279,7 @@ async def poll_role(
         # This can fail on a busy machine. The next poll retries.
         with contextlib.suppress(InfrastructureError):
             await network.route_new_ports(member)
-        await asyncio.sleep(interval_s if is_confirmed else CONFIRM_LEADER_AFTER_S)
+        await timer.rest(interval_s if is_confirmed else CONFIRM_LEADER_AFTER_S)
 
 
 async def _check_log(member: ClusterMember, text: str) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -23,7 +24,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.drivers.live.links.fabric import NetworkFabric
+from weaklink.harness.drivers.live.links.fabric import NetworkFabric, sum_peer_messages
 from weaklink.harness.drivers.live.nodes.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import READY_TIMEOUT_S
@@ -449,12 +450,18 @@ class InMemoryFabric(NetworkFabric):
         self._used_links: set[DirectedLink] = set()
         self._faulted_links: set[DirectedLink] = set()
         self._peer_message_count = 0
+        self._link_counts: Counter[DirectedLink] = Counter()
+
+    def count_messages(self) -> Counter[NodeId]:
+        """Return how many messages each node has exchanged with others."""
+        return sum_peer_messages(self._link_counts)
 
     def transmit(self, link: DirectedLink, latency: Nanos, in_flight: InFlightMessage) -> None:
         """Deliver a message over a link after `latency`, subject to the link's faults."""
         if CLIENTS not in link:
             self._peer_message_count += 1
         self._used_links.add(link)
+        self._link_counts[link] += 1
 
         now = time.monotonic_ns()
         arrival = now + latency

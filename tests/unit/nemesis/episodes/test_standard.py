@@ -16,7 +16,13 @@ from weaklink.harness.plan.schema import NO_FAULT, Plan
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_declared_name, get_fault_type
 from weaklink.nemesis.episodes.standard import list_standard_episodes
-from weaklink.nemesis.episodes.visits import group_episodes, keep_visits, list_visits
+from weaklink.nemesis.episodes.visits import (
+    group_episodes,
+    keep_visits,
+    list_default_targets,
+    list_visits,
+)
+from weaklink.nemesis.targets import RANKS
 
 PROGRAM = {
     "command": ["true", "{client}", "{peers}", "{data}"],
@@ -62,6 +68,10 @@ def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> No
         "one-client",
         "no-faults",
         "isolate-briefly",
+        "late-leader",
+        "stale-restart",
+        "failed-write",
+        "failed-sync",
         "torn-write-all",
         "stale-candidate",
         "far-behind",
@@ -69,8 +79,8 @@ def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> No
         "partial-partition",
     }
     assert list_faults(plan)["power-failure"] == ["slow-disk"] * 2 + ["lose-unsynced"] * 2
-    assert list_targets(plan, "power-failure") == ["n1", "n2", "n3"]
-    assert list_targets(plan, "torn-write-all") == ["all"]
+    assert list_targets(plan, "power-failure") == list(RANKS)
+    assert list_targets(plan, "crash-all") == ["all"]
     assert not plan.excluded_episodes and not plan.unavailable_episodes
 
 
@@ -89,7 +99,7 @@ def test_each_fault_that_a_plan_can_declare_has_an_episode() -> None:
     system = build_plan(load("etcd", driver="live")).system
     injected = {
         get_fault_type(fault.name, fault.options).name
-        for episode in list_standard_episodes(system)
+        for episode in list_standard_episodes(system, list_default_targets(system))
         for fault in (*episode.faults, *episode.preparations)
     }
     assert declarable <= injected
@@ -99,8 +109,21 @@ def test_declared_fault_adds_its_episode() -> None:
     assert "full-disk" in list_faults(load(PROGRAM, fuzz={"tolerated_faults": ["fill-disk"]}))
 
 
-@pytest.mark.parametrize("nodes", [1, 2, 3, 5, 9])
-def test_system_without_roles_is_visited_node_by_node(nodes: int) -> None:
+def test_visits_of_a_system_without_roles_do_not_grow_with_its_nodes() -> None:
+    def count_visits(nodes: int) -> int:
+        built = build_plan(load(PROGRAM, nodes=nodes))
+        return len(list_visits(built.plan, built.system))
+
+    assert count_visits(3) + 1 == count_visits(5) == count_visits(9)  # With `isolate-minority`.
+
+
+def test_own_episode_without_targets_visits_each_node_of_a_system_without_roles() -> None:
+    plan = load(PROGRAM, nodes=4, nemesis=[{"episode": "mine", "fault": "pause"}])
+    assert list_targets(plan, "mine") == ["n1", "n2", "n3", "n4"]
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_small_system_without_roles_is_visited_node_by_node(nodes: int) -> None:
     plan = load(PROGRAM, nodes=nodes)
     assert list_targets(plan, "pause") == [f"n{number}" for number in range(1, nodes + 1)]
     assert ("isolate" in list_faults(plan)) == (nodes > 1)
@@ -124,15 +147,28 @@ def test_only_roles_that_some_node_has_are_visited(
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_partial_partition_cuts_a_link_of_whichever_node_leads(nodes: int) -> None:
     plan = load(PROGRAM, nodes=nodes)
-    visits = [text.split(" - ") for text in list_targets(plan, "partial-partition")]
-    assert len(set().union(*visits)) == nodes
-    assert all(len(visit) == nodes - 1 for visit in visits)
+    assert list_targets(plan, "partial-partition") == ["busiest - second-node"]
+
+
+def test_episode_that_needs_no_declaration_is_no_gap_if_it_cannot_run(
+    missing_faults: set[str],
+) -> None:
+    missing_faults.add("io-error")
+    plan = load(PROGRAM)
+    assert plan.excluded_episodes.keys() == {"failed-write", "failed-sync"}
+    assert not plan.unavailable_episodes
+
+
+def test_exclusion_extends_to_the_episodes_that_have_the_same_faults() -> None:
+    plan = load(PROGRAM, excluded_episodes={"crash-all": "It needs a survivor."})
+    names = ("crash-all", "stale-restart", "failed-write", "failed-sync")
+    assert plan.excluded_episodes == dict.fromkeys(names, "It needs a survivor.")
 
 
 def test_excluded_episode_is_left_out_with_its_reason() -> None:
     plan = load(PROGRAM, excluded_episodes={"power-failure": "It is a cache."})
     assert "power-failure" not in list_faults(plan)
-    power_cuts = ("power-failure", "torn-write", "torn-write-all")
+    power_cuts = ("power-failure", "torn-write", "torn-write-all", "failed-write", "failed-sync")
     assert plan.excluded_episodes == dict.fromkeys(power_cuts, "It is a cache.")
 
 
@@ -143,7 +179,10 @@ def test_system_that_does_not_survive_a_crash_gets_no_power_failure() -> None:
         "torn-write",
         "torn-write-all",
         "stale-candidate",
+        "stale-restart",
         "far-behind",
+        "failed-write",
+        "failed-sync",
         "crash-all",
         "power-failure",
     }
@@ -236,6 +275,11 @@ TIMED_KILL = KILL | {"at": "1s", "duration": "1s"}
         ({"nemesis": [{"fault": "kill", "at": "1s", "duration": "0s"}]}, "nemesis.0.duration"),
         ({"nemesis": [{"fault": "none"}]}, "nemesis.0.episode"),
         ({"nemesis": [{"episode": "a", "fault": "none", "targets": "n1"}]}, "nemesis.0.targets"),
+        ({"nemesis": [KILL, {"episode": "a", "fault": "none", "heals": ["x"]}]}, "nemesis.1.heals"),
+        ({"nemesis": [KILL, KILL | {"targets": "busiest"}]}, "nemesis.1.targets"),
+        ({"nemesis": [TIMED_KILL | {"targets": "busiest"}]}, "nemesis.0.targets"),
+        ({"nemesis": [{"fault": "kill", "targets": "busiest"}]}, "nemesis.0.targets"),
+        ({"nemesis": [TIMED_KILL | {"failovers": 0.5}]}, "nemesis.0.failovers"),
         ({"ops": [{"at": "1s"}]}, "ops"),
     ],
 )

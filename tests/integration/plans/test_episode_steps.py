@@ -1,0 +1,91 @@
+"""The steps with which an episode brings about its effect."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.fakes.scripted_store import run_script
+from weaklink.harness.base.durations import MS
+from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.build.build import load_plan
+from weaklink.harness.history.history import History
+from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.run_plan import run_plan
+from weaklink.nemesis.recorded.episodes import count_episodes, find_episodes
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
+
+
+def run(nemesis: Any, *only: str, **keys: Any) -> History:
+    """Return the history of a passing run, with `only` some of the episodes."""
+    defaults = {"system": "raft", "workload": "register", "time_limit": "1ms", "concurrency": 12}
+    plan = load_plan({"name": "steps", "nemesis": nemesis, **defaults, **keys})
+    if only:
+        kept = tuple(fault for fault in plan.nemesis if fault.options["episode"] in only)
+        plan = replace(plan, nemesis=kept)
+    histories = []
+    options = RunOptions(
+        findings_only=True, on_checked=lambda history, _: histories.append(history)
+    )
+    assert run_plan(plan, options).exit_code == EXIT_OK
+    return histories[0]
+
+
+def list_new_leaders(history: History, start: int, end: int) -> list[str | None]:
+    roles = history.observations("role")
+    return [
+        event.node for event in roles if event.value[0] == "leader" and start < event.time < end
+    ]
+
+
+@pytest.mark.parametrize("election_timeout", ["300ms", "2s"])
+def test_pause_lasts_a_share_of_the_measured_failover(election_timeout: str) -> None:
+    isolate = {"episode": "a", "fault": "partition", "targets": "leader", "duration": "100ms"}
+    pause = {"episode": "b", "fault": "pause", "targets": "leader", "failovers": 0.25}
+    system = {"name": "raft", "election_timeout": election_timeout}
+    history = run([isolate, pause], system=system, rate=30)
+    _, paused = find_fault_intervals(history)
+    failover_time = find_episodes(history)[0].outcome.failover_time
+    assert paused.end - paused.start == pytest.approx(failover_time / 4, abs=50 * MS)
+
+
+def test_labeled_fault_is_healed_while_the_others_last() -> None:
+    slow = {"episode": "a", "fault": "slow-disk", "targets": "n1", "duration": "0s"}
+    kill = {"episode": "a", "fault": "kill", "label": "down", "duration": "100ms"}
+    heal = {"episode": "a", "fault": "none", "heals": ["down"], "duration": "400ms"}
+    slowed, killed = find_fault_intervals(run([slow, kill, heal]))
+    assert slowed.end - killed.end >= 400 * MS
+
+
+def test_node_that_was_far_behind_leads_once_it_has_caught_up() -> None:
+    history = run("standard", "far-behind", rate=30)
+    partition, *_, last_kill = find_fault_intervals(history)
+    assert list_new_leaders(history, last_kill.start, last_kill.end) == list(partition.nodes)
+
+
+def test_manager_restarts_while_a_replica_is_out() -> None:
+    history = run("standard", "two-services", system="craq", rate=30)
+    partition, kill = find_fault_intervals(history)
+    assert partition.nodes[0].startswith("n") and kill.nodes[0].startswith("m")
+    assert partition.start < kill.start < kill.end < partition.end
+
+
+def test_tear_of_a_node_that_has_synced_everything_is_a_missed_effect() -> None:
+    pause = {"episode": "a", "fault": "partition", "targets": "follower", "duration": "200ms"}
+    (episode,) = find_episodes(run([pause, {"episode": "a", "fault": "torn-write"}]))
+    assert episode.outcome.missed_effect == "no write was torn"
+
+
+def test_visit_stands_for_those_that_would_be_alike() -> None:
+    ranks = {"one_of": ["busiest", "second-node", "third-node"]}
+    faults = [
+        {"episode": name, "fault": "pause", "targets": ranks, "duration": "100ms"} for name in "ab"
+    ]
+    result, history = run_script(lambda request: None, nemesis=faults, time_limit="1ms")
+    assert result.exit_code == EXIT_OK
+    episodes = find_episodes(history)
+    assert [episode.header.name for episode in episodes] == ["a", "a", "a", "b"]
+    assert {episode.outcome.nodes for episode in episodes[:3]} == {("n1",), ("n2",), ("n3",)}
+    assert count_episodes(episodes).is_complete
