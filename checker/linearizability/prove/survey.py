@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import chain, islice, takewhile, zip_longest
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,11 +21,8 @@ from weaklink.checker.base.violation import put_distinct_first
 from weaklink.checker.interface import CheckBudget
 from weaklink.checker.linearizability.decide.portfolio import KeyVerdict, decide_bounded
 from weaklink.checker.linearizability.encode.operations import OperationTable, as_op_table
-from weaklink.checker.linearizability.prove.causes import CauseFinder
 from weaklink.checker.linearizability.prove.claims import RECHECK_SLICES, state_claim
 from weaklink.checker.linearizability.prove.key_violation import KeyViolation
-from weaklink.checker.linearizability.prove.lost_write_proof import explain_losses
-from weaklink.checker.linearizability.prove.lost_writes import LossFinder
 from weaklink.checker.linearizability.prove.provers import ExplainedKey
 from weaklink.checker.linearizability.prove.register_index import RegisterIndex
 from weaklink.checker.models.base import Model
@@ -35,6 +32,9 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.symptoms import CAUSE_FIELD
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import STAGE_F
+
+if TYPE_CHECKING:
+    from weaklink.checker.linearizability.prove.causes import CauseFinder
 
 FIRST_EXPLAINED_KEYS = 5  # These get a proof even if it is a repetition.
 # A claim takes about a millisecond. Keys that look different take turns, so a rare kind gets one.
@@ -129,6 +129,11 @@ class ViolationSurvey:
         registers = [(suspect.key, suspect.index) for suspect in suspects if suspect.index]
         if not registers:
             return
+        # Only a run needs these, and they import how clients classify errors.
+        from weaklink.checker.linearizability.prove.causes import CauseFinder
+        from weaklink.checker.linearizability.prove.lost_write_proof import explain_losses
+        from weaklink.checker.linearizability.prove.lost_writes import LossFinder
+
         finder = LossFinder(self._history)
         losses = [loss for key, index in registers if (loss := finder.find_loss(key, index))]
         if losses:
