@@ -140,19 +140,22 @@ class PrefixChecker:
 
     def _explain(self, name: str, checker: Checker) -> PrefixVerdict:
         """Return the verdict with its alarm, for a checker that has found a violation."""
-        result = CheckResult(Verdict.UNKNOWN)
+        alarm = ViolationAlarm(self._ops[-1].time, f"`{name}` is invalid")
+        if result := self._find_counterexample(checker):
+            headline = next((anomaly.headline for anomaly in result.anomalies), "")
+            description = headline or result.summary or result.message or alarm.description
+            symptom = classify_finding(name, result.findings[0]) if result.findings else None
+            alarm = ViolationAlarm(alarm.time, description, symptom)
+        return PrefixVerdict(Verdict.INVALID, alarm)
+
+    def _find_counterexample(self, checker: Checker) -> CheckResult | None:
+        """Check the whole history until the findings are final. Return None if that fails."""
         budget = default_budget(self._time_limit)
         with suppress(Exception):  # The verdict stands, even if its explanation crashes.
             for result in iter_check_stages(checker, History(self._ops), budget):
                 if Detail.COUNTEREXAMPLE not in result.omitted:
-                    break
-        if result.verdict is not Verdict.INVALID:
-            result = CheckResult(Verdict.INVALID)
-        headline = next((anomaly.headline for anomaly in result.anomalies), "")
-        description = headline or result.summary or result.message or f"`{name}` is invalid"
-        symptom = classify_finding(name, result.findings[0]) if result.findings else None
-        alarm = ViolationAlarm(self._ops[-1].time, description, symptom)
-        return PrefixVerdict(Verdict.INVALID, alarm)
+                    return result if result.verdict is Verdict.INVALID else None
+        return None
 
 
 def _checks_each_key(checker: Checker) -> bool:
