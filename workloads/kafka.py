@@ -288,6 +288,7 @@ def build_kafka_workload(
     nodes: Sequence[NodeId],
     rng: Random,
     recovery_time: Nanos = MIN_RECOVERY_TIME,
+    short_wait: Nanos | None = None,
 ) -> Workload:
     """Build a Kafka-style workload, in which clients send messages to logs and poll them."""
     keys = numbered_keys(options.keys)
@@ -301,7 +302,7 @@ def build_kafka_workload(
             poll = yield from send_and_poll(key, source.values, f)
             expected.on_event(poll.last_op)
 
-    patience = recovery_time + FINAL_READ_ANSWER_TIMEOUT
+    patience = short_wait or recovery_time + FINAL_READ_ANSWER_TIMEOUT
     return Workload(
         name="kafka",
         required_operations=frozenset({"txn"}),

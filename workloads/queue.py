@@ -190,9 +190,14 @@ def build_queue_workload(
     nodes: Sequence[NodeId],
     rng: Random,
     recovery_time: Nanos = MIN_RECOVERY_TIME,
+    short_wait: Nanos | None = None,
 ) -> Workload:
     """Build the `queue` workload. Unlike `total-queue`, it drains the queues with `dequeue`."""
-    ledger = QueueLedger(RenewableKeys(options.keys), recovery_time)
+    keys = RenewableKeys(options.keys)
+    if short_wait:
+        ledger = QueueLedger(keys, recovery_time=0, min_patience=short_wait)
+    else:
+        ledger = QueueLedger(keys, recovery_time, min_patience=MIN_RECOVERY_TIME)
     source = QueueOpGenerator(ledger, options, len(nodes), rng)
     return replace(
         build_total_queue_workload(QueueOptions(keys=options.keys), nodes=nodes, rng=rng),

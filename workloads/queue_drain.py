@@ -16,7 +16,6 @@ from weaklink.harness.generator.script import Script, ScriptRunner
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
 from weaklink.workloads.checkpoint import MIN_PAUSE, RenewableKeys
 from weaklink.workloads.register import FINAL_READ_RETRY_DELAY, retry_final_reads
 
@@ -32,19 +31,22 @@ class QueueLedger:
         deliveries: How often each value was delivered.
         last_consumer: The process that got the latest value.
         patience: For how long the drain asks an empty queue for values that it must still have.
+        has_loss: Whether that patience has run out. The run has then failed, and waits no more.
         rested_at: When the plan's `recovery_time` has passed since the last service check. The
             patience does not begin earlier.
     """
 
-    def __init__(self, keys: RenewableKeys, recovery_time: Nanos) -> None:
+    def __init__(self, keys: RenewableKeys, recovery_time: Nanos, min_patience: Nanos) -> None:
         self.keys = keys
         self.awaited = defaultdict[Any, set[Hashable]](set)
         self.unknown_dequeues: Counter[Any] = Counter()
         self.deliveries: Counter[Hashable] = Counter()
         self.last_consumer: ProcessId = 0
-        self.patience = MIN_RECOVERY_TIME
+        self.patience = min_patience
+        self.has_loss = False
         self.rested_at: Nanos = 0
         self._recovery_time = recovery_time
+        self._min_patience = min_patience
         self._written_off: Counter[Any] = Counter()
 
     def record(self, event: Op) -> None:
@@ -68,7 +70,7 @@ class QueueLedger:
     def record_check(self, enqueue: Call, dequeue: Call) -> None:
         """Allow for a queue that took as long to offer a value as it did in the service check."""
         delay = dequeue.invoke.time - enqueue.end_time
-        self.patience = max(self.patience, MIN_RECOVERY_TIME + 2 * delay)
+        self.patience = max(self.patience, self._min_patience + 2 * delay)
         self.rested_at = dequeue.end_time + self._recovery_time
 
     def count_spare_excuses(self, key: Any) -> int:
@@ -167,8 +169,11 @@ class DrainQueuesGenerator(Struct, frozen=True):
 
     def _handle_empty_queue(self, now: Nanos) -> gen.Generator:
         empty_since = now if self.empty_since is None else self.empty_since
-        deadline = max(empty_since, self.ledger.rested_at) + self.ledger.patience
-        if not self.ledger.expects_more(self.keys[0]) or now > deadline:
+        ledger = self.ledger
+        if not ledger.expects_more(self.keys[0]):
+            return self._skip_queue()
+        if ledger.has_loss or now > max(empty_since, ledger.rested_at) + ledger.patience:
+            ledger.has_loss = True
             return self._skip_queue()
         pause = min(max(MIN_PAUSE, now - empty_since), FINAL_READ_RETRY_DELAY)
         again = gen.concat(gen.sleep(pause), self._dequeue())

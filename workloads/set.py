@@ -166,9 +166,12 @@ def build_set_workload(
     nodes: Sequence[NodeId],
     rng: Random,
     recovery_time: Nanos = MIN_RECOVERY_TIME,
+    short_wait: Nanos | None = None,
 ) -> Workload:
     """Build the `set` workload. Its checkpoints and final reads wait for nodes that lag."""
     has_fresh_reads = not options.stale_reads and options.max_loss_age is None
+    if has_fresh_reads and short_wait:
+        recovery_time = short_wait
     limits = LagLimits(recovery_time, has_fresh_reads=has_fresh_reads)
     catch_up = CatchUp(SetContents(), nodes, limits)
     source = SetOpGenerator(options, catch_up, rng)

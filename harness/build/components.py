@@ -306,8 +306,10 @@ def create_workload(plan: Plan, nodes: Sequence[NodeId]) -> Workload:
         raise _unknown_name_error("workload", name, WORKLOADS)
     factory = import_plugin(name) if is_import_path(name) else WORKLOADS[name]
     supplied: dict[str, Any] = {"nodes": nodes, "rng": random_stream(plan.seed, "workload")}
-    if not is_import_path(name) and "recovery_time" in signature(factory).parameters:
-        supplied["recovery_time"] = plan.final_read_delay
+    if not is_import_path(name):
+        waits = {"recovery_time": plan.final_read_delay, "short_wait": plan.short_waits.checkpoint}
+        parameters = signature(factory).parameters
+        supplied |= {key: time for key, time in waits.items() if key in parameters}
     arguments = _factory_arguments(factory, options, supplied)
     with _factory_errors(name):
         workload = factory(**supplied, **arguments)

@@ -49,6 +49,7 @@ class Wait(StrEnum):
     RECOVERY = "recovery"
     EFFECT = "effect"
     REPLICAS = "replicas"
+    CHECKPOINT = "checkpoint"
 
 
 class ServiceStep(Struct, frozen=True):

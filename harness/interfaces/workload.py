@@ -56,7 +56,8 @@ class Workload(Struct, frozen=True):
     """The operations that clients perform, and the checkers for the resulting history.
 
     Built-in workloads are created with `workloads.REGISTRY[name](options, nodes=..., rng=...)`.
-    Those that wait for missing updates also take the plan's `recovery_time`.
+    Those that wait for missing updates also take the plan's `recovery_time`, and some a
+    `short_wait`, which replaces that wait in a test that has already found a loss.
 
     Attributes:
         name: The name shown in results.

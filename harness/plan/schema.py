@@ -323,6 +323,7 @@ class ShortWaits(Options):
         errors: The codes of the errors with which the system has failed to recover.
         effect: For a write of the service check to show.
         replicas: For the replicas to agree.
+        checkpoint: For a missing update to show after a visit, unless the workload's reads may lag.
     """
 
     failover: PositiveDuration | None = None
@@ -330,6 +331,7 @@ class ShortWaits(Options):
     errors: tuple[str, ...] = ()
     effect: PositiveDuration | None = None
     replicas: PositiveDuration | None = None
+    checkpoint: PositiveDuration | None = None
 
     def __bool__(self) -> bool:
         return self != ShortWaits()

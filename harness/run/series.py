@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
-from weaklink.checker.proof.symptoms import Promise
+from weaklink.checker.proof.symptoms import LOST_WRITES, Promise
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
@@ -146,6 +146,8 @@ def _shorten_waits(
         expired.add(Wait.REPLICAS)
     if any(finding.symptom == NO_FAILOVER for finding in table.findings):
         expired.add(Wait.FAILOVER)
+    if any(finding.symptom == LOST_WRITES for finding in table.findings):
+        expired.add(Wait.CHECKPOINT)
     times = {wait.value: _choose_short_wait(wait, table) for wait in expired}
     return replace(ShortWaits(errors=tuple(sorted(errors))), **times)
 

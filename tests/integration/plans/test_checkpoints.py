@@ -17,6 +17,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.run.series import plan_next_run
 from weaklink.nemesis.recorded.episodes import EPISODE_END_F, find_episodes
 
 pytestmark = pytest.mark.quick
@@ -43,6 +44,8 @@ class Run:
             findings_only=True, on_checked=lambda history, _: histories.append(history)
         )
         self.result = run_plan(built, options)
+        table = self.result.episode_table
+        self.next_plan = plan_next_run(built.plan, built.system, self.result, table)
         self.workload = built.workload
         self.history = histories[0]
         self.ends = list(self.history.observations(EPISODE_END_F))
@@ -156,6 +159,15 @@ def test_damage_is_found_in_its_episode_and_awaited_only_once(
     assert code in run.list_final_codes()
     assert run.measure_checks()[1] < longest_wait_s * SECOND
     assert run.measure_final_reads() < SECOND
+
+
+@pytest.mark.parametrize(("name", "options"), [("queue", {}), ("set", {"delete_ratio": 0})])
+def test_known_loss_gets_a_short_wait(name: str, options: dict[str, Any]) -> None:
+    first = run_store(name, options, defect="loses")
+    assert first.next_plan and first.next_plan.short_waits.checkpoint == 2 * SECOND
+    later = run_store(name, options, defect="loses", keys={"short_waits": {"checkpoint": "2s"}})
+    assert later.list_final_codes() == first.list_final_codes()
+    assert later.measure_checks()[1] < 3.5 * SECOND < first.measure_checks()[1]
 
 
 def test_checkpoint_does_not_wait_for_abandoned_messages() -> None:

@@ -71,7 +71,7 @@ SUBJECTS = {
     "kafka": Subject(stores.TxnStore, _TXNS),
     "kafka+native": Subject(stores.LogStore, "send poll assign"),
     "load": Subject(stores.KvStore, "read write", {"read_ratio": 0.5}),
-    "set": Subject(stores.KvStore, "add elements"),
+    "set": Subject(stores.KvStore, "add elements", {"delete_ratio": 0}),
     "lease-lock": Subject(stores.LockStore, "lock write unlock read", {"hold_time": "10ms"}),
     "etcd-robustness": Subject(stores.EtcdStore, "range transact grant revoke compact follow"),
     "cas-register+writes-first": Subject(
