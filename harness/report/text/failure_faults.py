@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from weaklink.checker.interface import CheckResult, LogExcerpt, Verdict
 from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import ClientPeriod
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import Nanos, format_duration, format_time
@@ -20,8 +21,8 @@ from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.report.swimlanes import index_calls
 from weaklink.harness.report.text.fault_table import format_evidence
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
-from weaklink.nemesis.catalog import find_fault_kind
-from weaklink.nemesis.recorded.episodes import describe_episode_at, find_episodes
+from weaklink.nemesis.catalog import NodeEffect, find_fault_kind
+from weaklink.nemesis.recorded.episodes import describe_episode_at, find_episode_at, find_episodes
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
     NemesisEvent,
@@ -246,7 +247,8 @@ def describe_cause(
     # An outage counts from the last success, which may just precede its fault.
     duration = outcome.findings[0].details.get("duration_ns") if outcome.findings else None
     end = time + duration if isinstance(duration, int) else time
-    moments = _list_failure_moments(anomaly, calls, time)
+    moments = _list_crashes_after_write(history, anomaly)
+    moments = moments or _list_failure_moments(anomaly, calls, time)
     faults = list_faults_until(history, end)
     lost_session = describe_lost_session(history, anomaly)
     if lost_session and (not faults or _has_pause(anomaly)):
@@ -256,6 +258,25 @@ def describe_cause(
     else:
         trigger = f"{describe_trigger(faults, moments)} {lost_session}"
     return f"{permission} {trigger.strip()} {_describe_spellings(anomaly, calls)}".strip()
+
+
+def _list_crashes_after_write(history: History, anomaly: Anomaly | None) -> list[Nanos]:
+    """Return when nodes crashed in the episode that followed a write which is gone.
+
+    The episode's earlier faults are nearer to the write, but they only prepare its crashes.
+    """
+    if not (anomaly and anomaly.finding and anomaly.finding.code == FindingCode.LOST_WRITE):
+        return []
+    since = anomaly.next_fault_time
+    episode = None if since is None else find_episode_at(find_episodes(history), since)
+    if episode is None:
+        return []
+    return [
+        fault.start
+        for fault in find_fault_intervals(history)
+        if fault.type.node_effect in (NodeEffect.DOWN, NodeEffect.RESTARTED)
+        if episode.start <= fault.start <= min(episode.end, anomaly.window[1])
+    ]
 
 
 def _describe_spellings(anomaly: Anomaly | None, calls: Mapping[int, Call]) -> str:

@@ -9,6 +9,10 @@ import pytest
 
 from tests.support.builders.episodes import episode_rows, fault_rows
 from tests.support.builders.histories import build_history, ok_op
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.anomaly import Anomaly
+from weaklink.checker.proof.codes import FindingCode
+from weaklink.checker.proof.proof import Proof, ProofVertex
 from weaklink.harness.base.durations import MS
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.progress import RunProgress
@@ -25,6 +29,8 @@ from weaklink.harness.report.text.coverage_table import (
     format_coverage,
     tabulate_episodes,
 )
+from weaklink.harness.report.text.failure_faults import describe_cause
+from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.run_evidence import Coverage, CoverageRow
 from weaklink.nemesis.recorded.episodes import FailoverOutcome, ReplicaOutcome, describe_episode_at
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
@@ -139,3 +145,16 @@ def test_every_report_names_the_episode_of_an_anomaly(
         ("slow", None),
         ("isolate", "served"),
     ]
+
+
+def test_lost_write_is_blamed_on_the_crash_and_not_only_on_its_preparation() -> None:
+    write = next(call for call in HISTORY.calls if call.invoke.f == "write")
+    anomaly = Anomaly(
+        "gone",
+        Proof((ProofVertex(write.invoke.index),)),
+        (write.end_time, 90 * MS),
+        finding=FindingCode.LOST_WRITE.finding("gone"),
+        next_fault_time=write.end_time,
+    )
+    outcome = CheckOutcome(Verdict.INVALID, Verdict.VALID)
+    assert "`kill" in describe_cause(HISTORY, outcome, anomaly, {write.invoke.index: write}, "")
