@@ -62,7 +62,12 @@ from weaklink.harness.report.text.warnings import (
 from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.error_findings import find_crash_cause
 from weaklink.harness.results.headlines import append_cause, capitalize_sentence
-from weaklink.harness.results.outcomes import EVIDENCE_CHECK, CheckOutcome, select_new_failures
+from weaklink.harness.results.outcomes import (
+    EVIDENCE_CHECK,
+    CheckOutcome,
+    omit_early_end,
+    select_new_failures,
+)
 from weaklink.harness.results.replay_result import ReplayStatus
 from weaklink.harness.results.repro_command import (
     format_pack_command,
@@ -492,7 +497,13 @@ def print_totals(
     An example of that line is "13 runs: 12 passed, 1 unknown". `not_run` is the number of
     further runs that were not started.
     """
-    gaps = Counter(code for run in outcomes for code in {str(gap.code) for gap in run.gaps})
+    tests = [
+        replace(run, results=omit_early_end(run.results))
+        if run.episode_table.has_other_runs
+        else run
+        for run in outcomes
+    ]
+    gaps = Counter(code for run in tests for code in {str(gap.code) for gap in run.gaps})
     for text in (*paragraphs, *describe_gap_counts(gaps)):
         echo(text)
     counts = format_exit_counts([outcome.exit_code for outcome in outcomes])

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 
 from tests.integration.plans.test_finding_graphs import kill, make_failing_plan, run_saved
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.system import plugin
+from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.report import write_results_index
 from weaklink.harness.report.text.failure_report import render_standalone_markdown
 from weaklink.harness.results.campaign_stats import SavedRunSummary, describe_configuration
@@ -190,3 +192,15 @@ def test_main_run_has_the_whole_table_if_the_plan_has_its_own_checker(tmp_path: 
     plan = make_failing_plan("deaf", kill("n3"), QUIET, checkers=[f"{__name__}:SilentChecker"])
     run_dir = run_saved(plan, tmp_path).directory
     assert "| ✓ quiet |" in (run_dir / "failure.md").read_text()
+
+
+def test_several_tests_have_their_episodes_in_junit_and_no_gap_of_an_early_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    plan = make_failing_plan("deaf", kill("n3"), QUIET, test_count=2)
+    Path("plan.yaml").write_text(dump_plan(plan))
+    assert main(["run", "plan.yaml", "--jobs=1", "--junit-xml=junit.xml"]) == EXIT_FAILED
+    report = Path("junit.xml").read_text()
+    assert 'tests="6" failures="4" errors="0"' in report
+    assert GapCode.RUN_NOT_FINISHED not in report + capsys.readouterr().out
