@@ -19,6 +19,7 @@ import errno
 import sysconfig
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypedDict, Unpack
 
@@ -299,9 +300,14 @@ def format_user_code_location(error: BaseException) -> str:
     return f" ({location})" if location else ""
 
 
+@cache  # Each failed check of a starting node asks, and sysconfig computes all its paths each time.
+def _locate_standard_library() -> str:
+    return sysconfig.get_path("stdlib")
+
+
 def find_user_code_location(error: BaseException) -> SourceLocation | None:
     """Return the innermost line of user code in a traceback, or None if there is none."""
-    library_prefixes = (sysconfig.get_path("stdlib"), "<")
+    library_prefixes = (_locate_standard_library(), "<")
     location = None
     for frame, line in walk_tb(error.__traceback__):
         frame_globals = frame.f_globals
