@@ -86,14 +86,14 @@ def tabulate_run(
     if not plan.has_episodes:
         return EpisodeTable()
     visits = find_episodes(history)
-    has_answers = all(
-        outcome.verdict is not Verdict.UNKNOWN
-        for name, outcome in outcomes.items()
-        if name not in _RUN_CHECKS
-    )
-    rows = [judge_visit(plan, visit, is_checked=has_answers) for visit in visits]
+    violations = _list_violations(results, outcomes)
+    checked_count = _count_checked_visits(visits, violations, outcomes)
+    rows = [
+        judge_visit(plan, visit, is_checked=index < checked_count)
+        for index, visit in enumerate(visits)
+    ]
     findings = []
-    for violation in _list_violations(results, outcomes):
+    for violation in violations:
         outcome = outcomes[violation.check]
         index = _blame_visit(visits, violation)
         if index is not None:
@@ -111,10 +111,30 @@ def tabulate_run(
     )
 
 
+def _count_checked_visits(
+    visits: Sequence[RecordedEpisode],
+    violations: Sequence[_Violation],
+    outcomes: Mapping[str, CheckOutcome],
+) -> int:
+    """Return for how many visits the check of the whole history has judged the answers.
+
+    A checker need not report more than its first violation, which may therefore hide later ones.
+    """
+    verdicts = [outcome.verdict for name, outcome in outcomes.items() if name not in _RUN_CHECKS]
+    if Verdict.UNKNOWN in verdicts or not visits:
+        return 0
+    failed = [
+        _blame_visit(visits, violation) or 0
+        for violation in violations
+        if violation.symptom.promise in (Promise.ANSWERS, Promise.WRITES_KEPT)
+    ]
+    return min(failed, default=len(visits)) + 1
+
+
 def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False) -> EpisodeRow:
     """Return the row of a visit, as far as its own record tells, and so without any violation.
 
-    `is_checked` says that the workload's checks have had a verdict on the whole history.
+    `is_checked` says that the workload's checks have judged it at the end of the run.
     """
     outcome = visit.outcome
     name = _name_row(plan, visit)

@@ -46,9 +46,9 @@ class EpisodeStart(Struct, frozen=True):
 
     @property
     def position(self) -> str:
-        """A phrase such as "episode 7 of 24", without the total once the episodes repeat."""
+        """A phrase such as "visit 7 of 24", without the total once the visits repeat."""
         total = f" of {self.total}" if self.number <= self.total else ""
-        return f"episode {self.number}{total}"
+        return f"visit {self.number}{total}"
 
     @property
     def title(self) -> str:
@@ -132,7 +132,7 @@ class RecordedEpisode(Struct, frozen=True):
 
     @property
     def title(self) -> str:
-        """The episode's position and label, such as "episode 7 of 24: isolate n2"."""
+        """The episode's position and label, such as "visit 7 of 24: isolate n2"."""
         return f"{self.header.position}: {self.label}"
 
 
@@ -199,7 +199,7 @@ def find_origin(
 
 
 def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] = ()) -> str:
-    """Return a phrase such as "in episode 7 of 24: isolate n2", or "" before any episode.
+    """Return a phrase such as "in visit 7 of 24: isolate n2", or "" before any episode.
 
     It also names the episode to which `evidence` goes back, if any; see `find_origin`.
     """

@@ -17,7 +17,7 @@ import pytest
 from weaklink.harness.analysis.performance import ThroughputBasis
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE
 from weaklink.harness.cli.main import main
-from weaklink.harness.executors import batch
+from weaklink.harness.executors import series
 from weaklink.harness.pytest_plugin import WeaklinkFixture
 from weaklink.harness.report.matrix.table import MatrixTable
 from weaklink.harness.results.failure_db import prune_old_results
@@ -101,9 +101,9 @@ def test_interrupt_keeps_the_finished_cells(monkeypatch: pytest.MonkeyPatch) -> 
     def run_first_cell(*args: Any, **kwargs: Any) -> RunResult:
         if (RESULTS / "plan").exists():
             raise KeyboardInterrupt
-        return batch.run_with_overrides(*args, **kwargs)
+        return series.run_test(*args, **kwargs)
 
-    monkeypatch.setattr("weaklink.harness.cli.commands.run.run_with_overrides", run_first_cell)
+    monkeypatch.setattr("weaklink.harness.cli.commands.run.run_test", run_first_cell)
     assert invoke("run plan.yaml --jobs 1") == EXIT_INTERRUPTED
     assert [row.missing for row in load_table().rows] == [0, 1]
 

@@ -98,7 +98,7 @@ def test_plan_may_keep_its_cluster_after_a_violation(keys: dict[str, Any], exit_
     assert result.episodes.is_complete
     isolate, quiet = result.episode_table.rows
     assert isolate.cells[Promise.ANSWERS].symptoms == (STALE_READ.name,)
-    assert quiet.cells[Promise.ANSWERS].symptoms == ()
+    assert quiet.cells[Promise.ANSWERS].verdict == Verdict.UNKNOWN  # The first may hide another.
     assert bool(result.episode_table.findings) == (exit_code == EXIT_FAILED)
 
 
