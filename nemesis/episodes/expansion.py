@@ -70,7 +70,7 @@ def expand_standard_test(
     targets = list_default_targets(system, uses_ranks=can_inspect_nodes(plan, system))
     faults = []
     excluded = dict(plan.excluded_episodes)
-    unavailable = {}
+    unavailable: dict[str, str] = {}
 
     def explain_excluded(fault: ComponentSpec) -> str:
         return _explain_untolerated(fault, plan, system) or explain_unsupported(fault)

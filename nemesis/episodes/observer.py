@@ -104,7 +104,7 @@ class ServiceObserver:
         self.lost_nodes.difference_update(report.targets)
 
     def _record_observation(self, event: Op) -> None:
-        if event.node is None:
+        if not event.node:
             return
         if role := parse_role_report(event):
             self.reported_roles.add(role[0])

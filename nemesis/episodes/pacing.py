@@ -306,7 +306,9 @@ class EpisodePacer:
             traffic = {node: count - earlier.get(node, 0) for node, count in counts.items()}
         chosen = {}
         for rank in ranks:
-            nodes = self._system.services[rank.service] if rank.service else self._system.nodes
+            nodes = list(
+                self._system.services[rank.service] if rank.service else self._system.nodes
+            )
             if len(visit.target.names) > len(ranks):  # A role beside the rank has the leader.
                 nodes = [
                     node for node in nodes if self._observer.roles.get(node) != "leader"

@@ -207,7 +207,7 @@ def _list_further_episodes(
 
     # The others have compacted what it lacks, and it is part of the first majority to return. The
     # rest of that majority then gives way to nodes that are behind, so that it has to lead.
-    steps = (
+    steps: tuple[ComponentSpec, ...] = (
         _fault("partition", "5s", awaits="snapshot", label="behind", **first),
         _fault("kill", "0s", targets=SOME_OTHERS, label="bystanders"),
         _fault("kill", "0s", targets=OTHERS, label="donors"),

@@ -90,7 +90,7 @@ class Waits:
         changes = FileChanges()
         start = self._runner.now
         if self._may_hurry:  # A system that writes in batches then has a long one.
-            self._load.send_volley(2 * VOLLEY_SIZE)
+            self._load.send_volley(VOLLEY_SIZE)
             yield gen.sleep(POLL_INTERVAL)
             self._load.end_volleys()
         while self._is_before(start + timeout):
