@@ -9,6 +9,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Duration, Options, convert_options
+from weaklink.nemesis.runtime.triggers import FailoverMultiple
 from weaklink.nemesis.schedule.composite import CompositeNemesis
 from weaklink.nemesis.schedule.package import DEFAULT_EPISODE_DURATION, NemesisPackage
 
@@ -30,7 +31,7 @@ class NoFaultOptions(Options):
     duration: Duration = DEFAULT_EPISODE_DURATION
     concurrency: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     heals: tuple[str, ...] = ()
-    failovers: Annotated[float, Meta(gt=0, le=100)] | UnsetType = UNSET
+    failovers: FailoverMultiple | UnsetType = UNSET
 
 
 def build_empty_package(entry: Mapping[str, Any], name: str) -> NemesisPackage:

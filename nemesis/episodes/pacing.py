@@ -26,7 +26,7 @@ from weaklink.nemesis.episodes.visits import EpisodeVisit, can_inspect_nodes, ha
 from weaklink.nemesis.episodes.waits import Waits
 from weaklink.nemesis.faults.fault_report import NOTHING_TO_HEAL
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
-from weaklink.nemesis.runtime.triggers import AwaitedEffect
+from weaklink.nemesis.runtime.triggers import LINK_DELAY, AwaitedEffect
 from weaklink.nemesis.schedule.package import EpisodePart, NemesisPackage
 from weaklink.nemesis.targets import (
     OTHERS,
@@ -268,9 +268,8 @@ class EpisodePacer:
         if self._can_inspect and is_first and list_names([target], NameKind.ROLE):
             yield from self._waits.for_current_roles()  # The previous visit may have changed them.
         roles = dict(self._observer.roles)
-        yield PackageThread(
-            gen.to_generator(part.injections.begin(target, part.duration)), package.name
-        )
+        steps = part.injections.begin(target, part.duration, **self._measure_delay(entry))
+        yield PackageThread(gen.to_generator(steps), package.name)
         if part.injections.has_own_cycle:
             return
         report = self._observer.fault_reports[package.name]
@@ -292,6 +291,11 @@ class EpisodePacer:
             later = self._plan.nemesis[index + 1 : visit.entries[-1] + 1]
             is_last = all(each.name == NO_FAULT for each in later)
             yield from self._hold_fault(part, report.targets, result, is_last=is_last)
+
+    def _measure_delay(self, entry: ComponentSpec) -> dict[str, Nanos]:
+        """Return what the request of a fault needs for a delay that follows the failover."""
+        delay = self._scale(0, entry.options.get("delay_failovers"))
+        return {LINK_DELAY: delay} if delay else {}
 
     def _choose_first_target(self, visit: EpisodeVisit) -> Script[Target]:
         """Return the target of a visit, with a node in place of each rank."""

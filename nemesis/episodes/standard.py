@@ -106,7 +106,9 @@ def _list_core_episodes(system: System, targets: Sequence[TargetName]) -> Iterat
     # It is late but not replaced, so it gets requests and their retries. Then it is replaced, and
     # hears of that while its own messages are still on their way.
     hesitation = _fault("pause", "300ms", failovers=0.7, label="hesitation", **first)
-    slow_speech = _fault("slow", "300ms", failovers=2.2, direction="outbound", **lag)
+    slow_speech = _fault(
+        "slow", "300ms", failovers=2.8, delay_failovers=1.5, direction="outbound", **lag
+    )
     steps = (hesitation, _heal("hesitation", duration="50ms"), slow_speech)
     yield StandardEpisode("late-leader", steps, min_replicas=2, resembles=("pause", "slow-replica"))
     # Replies come too late, so that requests are repeated although they took effect.

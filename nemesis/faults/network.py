@@ -33,6 +33,7 @@ from weaklink.nemesis.faults.links import (
 )
 from weaklink.nemesis.faults.options import FaultDefinition, FaultOptions
 from weaklink.nemesis.runtime.link_selector import LinkDirection, LinkTargets, NodeGroups, NodePairs
+from weaklink.nemesis.runtime.triggers import LINK_DELAY, FailoverMultiple
 from weaklink.nemesis.targets import PairsTarget, Target, decode_target
 
 
@@ -129,11 +130,19 @@ class PacketNemesis(LinkNemesis):
 
     def __init__(self, resolver: LinkResolver, effects: Mapping[str, Any]) -> None:
         super().__init__(resolver)
-        self._effects = effects
+        self._planned_effects = effects
+        self._effects = dict(effects)
         effect_names = {
             DELAY if name == "jitter" else name for name, amount in effects.items() if amount
         }
         self.disturbs = frozenset(effect_names)
+
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the action that starts or heals the fault, with any delay that `op` asks for."""
+        self._effects = dict(self._planned_effects)
+        if LINK_DELAY in op.value:
+            self._effects["delay"] = op.value[LINK_DELAY]
+        return super().plan_actions(op, view, rng)
 
     def _make_action(self, tag: str, links: tuple[DirectedLink, ...]) -> Action:
         return ShapeLinks(tag, links, **self._effects)
@@ -215,6 +224,8 @@ class PacketOptions(LinkFaultOptions):
 
     Attributes:
         delay: The mean additional latency.
+        delay_failovers: In an episode without schedules, replaces `delay` with this multiple of the
+            time that a failover has taken, once there has been one.
         jitter: The maximum random deviation from `delay`.
         loss: The probability that a message is dropped.
         duplicate: The probability that a message is delivered twice.
@@ -223,6 +234,7 @@ class PacketOptions(LinkFaultOptions):
     """
 
     delay: Duration | UnsetType = UNSET
+    delay_failovers: FailoverMultiple | UnsetType = UNSET
     jitter: Duration | UnsetType = UNSET
     loss: Probability | UnsetType = UNSET
     duplicate: Probability | UnsetType = UNSET
@@ -234,6 +246,9 @@ class PacketOptions(LinkFaultOptions):
         yield from super().find_errors()
         if self.duplicate_delay is not UNSET and not self.duplicate:
             yield OptionError(("duplicate_delay",), "requires `duplicate`", OptionCode.MISSING_KEY)
+        if self.delay_failovers and not (self.delay and self.is_paced):
+            message = "requires `delay`, and an episode without schedules"
+            yield OptionError(("delay_failovers",), message, OptionCode.MISSING_KEY)
         shape = self.link_shape()
         if not any(shape.values()):
             key = next(iter(shape))

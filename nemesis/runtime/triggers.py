@@ -149,6 +149,8 @@ def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[Option
 
 
 Trigger = EventPattern | TriggerEvent
+FailoverMultiple = Annotated[float, Meta(ge=0.01, le=100)]
+LINK_DELAY = "link_delay"  # In the request that starts a fault: the delay that an episode measured.
 AwaitedEffect = Literal["snapshot", "split-write"]
 
 
@@ -198,7 +200,7 @@ class ScheduleOptions(Options):
     label: str | UnsetType = UNSET
     follows: str | UnsetType = UNSET
     trigger_timeout: PositiveDuration | UnsetType = UNSET
-    failovers: Annotated[float, Meta(gt=0, le=100)] | UnsetType = UNSET
+    failovers: FailoverMultiple | UnsetType = UNSET
     awaits: AwaitedEffect | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:

@@ -146,9 +146,9 @@ class FaultInjections:
         """Return the next of the fault's targets."""
         return next(self._targets)
 
-    def begin(self, target: Target, duration: Nanos) -> Iterable[Any]:
+    def begin(self, target: Target, duration: Nanos, **details: Any) -> Iterable[Any]:
         """Return the steps with which an episode starts the fault, or all if it has its own."""
-        start_op = self._make_start_op(target)
+        start_op = self._make_start_op(target, **details)
         if self.has_own_cycle:
             return self._inject(start_op, duration, has_due_time=False)
         return (Injection(start_op, self.stop_op, lambda op: (op,), self._max_wait).attempt(),)

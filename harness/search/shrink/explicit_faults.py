@@ -27,6 +27,7 @@ from weaklink.nemesis.recorded.intervals import LEADING_ROLES, is_disturbing, ne
 from weaklink.nemesis.runtime.file_operations import RARE
 from weaklink.nemesis.runtime.triggers import (
     FILE_VERBS,
+    LINK_DELAY,
     PROGRAM_VERBS,
     SCHEDULE_KEYS,
     parse_triggers,
@@ -71,6 +72,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
     requested_targets: dict[str, Target] = {}  # The alternative that was chosen.
     trigger_times: dict[str, Nanos | None] = {}  # When the fault's trigger occurred.
     trigger_events: dict[str, str] = {}  # What it was, such as "n1 creates 7.snap".
+    delays: dict[str, dict[str, str]] = {}
 
     for op in history.ops:
         if op.process != "nemesis" or not isinstance(op.value, dict):
@@ -82,6 +84,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
             requested_targets[name] = decode_target(op.value)
             trigger_times[name] = op.value.get("trigger_time")
             trigger_events[name] = str(op.value.get("trigger", ""))
+            delays[name] = _pin_delay(op.value)
         elif state == "installed" and name in entries:
             start = invoke_times.get(name, op.time)
             if name in active:  # The previous stop had nothing to heal.
@@ -99,7 +102,9 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
             if trigger:
                 trigger |= _name_rare_file(entries[name], trigger_events[name])
             files = _narrow_damaged_files(entries[name], op.value)
-            active[name] = _RecordedInjection(start, op.time, targets | trigger | files)
+            active[name] = _RecordedInjection(
+                start, op.time, targets | trigger | files | delays.get(name, {})
+            )
         elif op.value.get("is_unconfirmed") and name in entries and not plan.driver.is_simulated:
             # A task that another fault has interrupted may be what caused the failure.
             requested = requested_targets.get(name)
@@ -146,11 +151,17 @@ def _find_live_bursts(plan: Plan, history: History) -> list[str]:
     ]
 
 
+def _pin_delay(request: Mapping[str, Any]) -> dict[str, str]:
+    """Return the option for the delay that an episode gave to a fault, if it measured one."""
+    return {"delay": serialize_duration(request[LINK_DELAY])} if LINK_DELAY in request else {}
+
+
 def _make_explicit_fault(
     entry: ComponentSpec, injection: _RecordedInjection, end: Nanos
 ) -> tuple[Nanos, ComponentSpec]:
     """Return `(start time, plan entry)` for repeating one recorded fault injection."""
-    options = omit_keys(entry.options, *SCHEDULE_KEYS, "targets") | injection.options
+    options = omit_keys(entry.options, *SCHEDULE_KEYS, "targets", "delay_failovers")
+    options |= injection.options
     duration = serialize_duration(max(1, end - injection.applied_at))
     if "not_before" not in injection.options:  # Otherwise the fault keeps its trigger.
         options["at"] = serialize_duration(injection.invoked_at)

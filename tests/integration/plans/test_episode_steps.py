@@ -8,12 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.fakes.scripted_store import run_script
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, format_duration, parse_duration
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
+from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.nemesis.recorded.episodes import count_episodes, find_episodes
 from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
@@ -49,6 +50,18 @@ def test_pause_lasts_a_share_of_the_measured_failover(election_timeout: str) -> 
     _, paused = find_fault_intervals(history)
     failover_time = find_episodes(history)[0].outcome.failover_time
     assert paused.end - paused.start == pytest.approx(failover_time / 4, abs=50 * MS)
+
+
+def test_delay_follows_the_measured_failover_and_survives_shrinking() -> None:
+    isolate = {"episode": "a", "fault": "partition", "targets": "leader", "duration": "100ms"}
+    slow = {"episode": "b", "fault": "slow", "targets": "n1", "delay": "1ms", "delay_failovers": 2}
+    history = run([isolate, slow], rate=30)
+    plan = load_plan({"system": "raft", "workload": "register", "nemesis": [isolate, slow]})
+    _, repeated = extract_applied_faults(plan, history)
+    delay = 2 * find_episodes(history)[0].outcome.failover_time
+    assert parse_duration(repeated.options["delay"]) == delay
+    assert format_duration(delay) in find_fault_intervals(history)[1].description
+    assert "delay_failovers" not in repeated.options
 
 
 def test_labeled_fault_is_healed_while_the_others_last() -> None:
