@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.fakes.scripted_store import run_script
-from weaklink.harness.base.durations import MS, format_duration, parse_duration
+from weaklink.harness.base.durations import MS, parse_duration
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
@@ -60,7 +60,8 @@ def test_delay_follows_the_measured_failover_and_survives_shrinking() -> None:
     _, repeated = extract_applied_faults(plan, history)
     delay = 2 * find_episodes(history)[0].outcome.failover_time
     assert parse_duration(repeated.options["delay"]) == delay
-    assert format_duration(delay) in find_fault_intervals(history)[1].description
+    reports = [op.value for op in history.ops if op.f == "start-packet" and "state" in op.value]
+    assert [report["max_link_delay"] for report in reports] == [delay]
     assert "delay_failovers" not in repeated.options
 
 
