@@ -137,7 +137,7 @@ class QueueOpGenerator:
             return
 
         for key in list(ledger.keys.active):
-            if self._renews_keys and ledger.count_spare_excuses(key):
+            if self._renews_keys and ledger.unknown_dequeues[key]:
                 ledger.keys.renew(key)
         if self._put_ratio is UNSET:
             share = max(1, REFILL_SIZE // len(ledger.keys.active))
@@ -173,9 +173,8 @@ class DrainedQueueOptions(WorkloadOptions):
             holds more values than dequeues with an unknown outcome can have removed.
         duplicates: Allow a value to be dequeued twice, as at-least-once queues do. The default is
             false, except on `rabbitmq`.
-        renew_keys: After an episode, continue with a new queue if a dequeue of unknown outcome
-            could still remove a value. It is true unless you set `keys`, or the system may have
-            only certain queues.
+        renew_keys: After an episode, continue with a new queue if a dequeue had an unknown
+            outcome. It is true unless you set `keys`, or the system may have only certain queues.
     """
 
     keys: Count = 1
