@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.fakes.generator_runner import run_generator
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.checkpoints import CheckpointChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.clients.served import Outcome, classify_outcome
@@ -84,6 +85,44 @@ def test_final_read_covers_every_message(visible: Any, verdict: str) -> None:
     )
     result = workload.checkers["kafka"].check(History(ops), UnlimitedBudget())
     assert result.verdict == verdict, result.message
+
+
+@pytest.mark.parametrize(
+    ("visible", "verdict", "longest_s"),
+    [
+        pytest.param(lambda log, now: log, "valid", 3, id="intact"),
+        pytest.param(lambda log, now: log if now > 20 * SECOND else [], "valid", 22, id="late"),
+        pytest.param(lambda log, now: log[1:], "invalid", 33, id="lost"),
+    ],
+)
+def test_checkpoint_gives_the_verdict_and_waits_once(
+    visible: Any, verdict: str, longest_s: int
+) -> None:
+    workload = build_kafka_workload(KafkaOptions(), nodes=("n1",), rng=Random(0))
+    assert workload.checkpoint_reads
+    visit = gen.then(gen.limit(100, workload.generator), gen.until(SECOND + 1))
+    generator = gen.phases(visit, workload.checkpoint_reads(), workload.final_generator)
+    ops = run_generator(
+        gen.clients(generator), latency=lambda rng: 10 * MS, respond=FakeLogs(visible).respond
+    )
+    checker = CheckpointChecker(workload.checkers["kafka"])
+    assert checker.check(History(ops), UnlimitedBudget()).verdict == verdict
+    assert ops[-1].time < longest_s * SECOND
+
+
+def test_earlier_checkpoint_is_no_final_read() -> None:
+    workload = build_kafka_workload(KafkaOptions(), nodes=("n1",), rng=Random(0))
+    assert workload.checkpoint_reads
+    first, second = (invoke("send", [["send", 1, value]]) for value in (1, 2))
+
+    def check(*stages: Any) -> str:
+        respond = FakeLogs(lambda log, now: log).respond
+        ops = run_generator(gen.clients(gen.phases(*stages)), 1, respond=respond)
+        return workload.checkers["kafka"].check(History(ops), UnlimitedBudget()).verdict
+
+    assert check(first, workload.checkpoint_reads()) == "valid"
+    late_poll = invoke("poll", [["poll"]])  # It finds the second message, but waits for nothing.
+    assert check(first, workload.checkpoint_reads(), second, [late_poll, late_poll]) == "unknown"
 
 
 def test_logs_are_emulated_unless_the_client_has_every_operation() -> None:
