@@ -62,7 +62,6 @@ from weaklink.harness.history.micro_op_text import is_plain_op
 from weaklink.harness.history.op import INVOKE, OK
 from weaklink.harness.importers.import_assumptions import describe_assumptions
 from weaklink.harness.results import history_loader
-from weaklink.harness.results.run_directory import REPORT_FILE
 from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
 
 T = TypeVar("T")
@@ -264,6 +263,7 @@ class HistoryCheck:
         from weaklink.harness.report.page.run_page import write_history_page
         from weaklink.harness.report.text.warnings import RenderErrorLog
         from weaklink.harness.results.file_ownership import replacing_files
+        from weaklink.harness.results.run_directory import REPORT_FILE
 
         directory = self.choose_plot_directory(plot_dir)
         ensure_inside(plot_dir, directory, directory / ANOMALIES_DIR)
