@@ -389,7 +389,7 @@ class EpisodePacer:
             return
         serving = [node for node in self._list_peers(nodes) if node not in self._nodes_out]
         if not (yield from self._waits.for_snapshot(serving, self._nodes_out, timeout)):
-            result.miss(f"the files showed no snapshot in {self._observer.served_count:,} updates")
+            result.miss("the files showed no snapshot")
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""

@@ -165,17 +165,19 @@ def _make_torn_write_all(system: System, leader: TargetName) -> StandardEpisode:
     episode = StandardEpisode("torn-write-all", crashes, (_await_split_write(targets=all_nodes),))
     if len(system.nodes) < 3 or list_tested_services(system):
         return episode
-    # Followers write in step, so all their writes can be torn at once. The leader's log would
-    # repair theirs, so it stays down in between.
+    # Followers write in step, so all their writes can be torn at once. The leader stays down
+    # in between, and returns with as few of them as possible, so that no intact log makes up.
     preparations = (
         _fault("slow-disk", "0s", delay="50ms", targets=str(leader)),
         _await_split_write(targets=OTHERS),
     )
     crashes_of_followers = (
         _fault("torn-write", "0s", targets=OTHERS, label="torn"),
-        _fault("torn-write", "0s"),
+        _fault("torn-write", "0s", label="leader"),
         _heal("torn", duration="50ms"),
-        _fault("kill", "0s", targets=OTHERS),
+        _fault("kill", "0s", targets=SOME_OTHERS),
+        _fault("kill", "0s", targets=OTHERS, label="witnesses"),
+        _heal("witnesses", "leader", duration="100ms"),
     )
     return replace(episode, preparations=preparations, prepared_faults=crashes_of_followers)
 
