@@ -51,9 +51,10 @@ class FileChanges:
 
 
 def _has_grown_past_sector(earlier: FileSizes, files: FileSizes) -> bool:
-    for name, size in files.items():
-        next_boundary = (earlier.get(name, size) // SECTOR_BYTES + 1) * SECTOR_BYTES
-        if size > next_boundary:
+    """Return whether a file has grown into another sector. One that was empty is never torn."""
+    for name, earlier_size in earlier.items():
+        next_boundary = (earlier_size // SECTOR_BYTES + 1) * SECTOR_BYTES
+        if earlier_size and files.get(name, 0) > next_boundary:
             return True
     return False
 

@@ -168,13 +168,13 @@ def _make_torn_write_all(system: System, leader: TargetName) -> StandardEpisode:
     # Followers write in step, so all their writes can be torn at once. The leader stays down
     # in between, and returns with as few of them as possible, so that no intact log makes up.
     preparations = (
-        _fault("slow-disk", "0s", delay="50ms", targets=str(leader)),
-        _await_split_write(targets=OTHERS),
+        _fault("slow-disk", "0s", delay="50ms", targets=str(leader), label="slow-leader"),
+        _await_split_write(targets=OTHERS, label="slow"),
     )
     crashes_of_followers = (
         _fault("torn-write", "0s", targets=OTHERS, label="torn"),
         _fault("torn-write", "0s", label="leader"),
-        _heal("torn", duration="50ms"),
+        _heal("slow-leader", "slow", "torn", duration="50ms"),
         _fault("kill", "0s", targets=SOME_OTHERS),
         _fault("kill", "0s", targets=OTHERS, label="witnesses"),
         _heal("witnesses", "leader", duration="100ms"),

@@ -79,6 +79,13 @@ def test_node_that_was_far_behind_leads_once_it_has_caught_up() -> None:
     assert list_new_leaders(history, last_kill.start, last_kill.end) == list(partition.nodes)
 
 
+def test_followers_recover_from_their_torn_writes_on_healthy_disks() -> None:
+    history = run("standard", "torn-write-all", rate=30)
+    *slow_disks, tear = find_fault_intervals(history)[:3]
+    assert all(slow.end <= tear.end for slow in slow_disks)
+    assert "take over" not in find_episodes(history)[0].outcome.missed_effect
+
+
 def test_manager_restarts_while_a_replica_is_out() -> None:
     history = run("standard", "two-services", system="craq", rate=30)
     partition, kill = find_fault_intervals(history)

@@ -17,7 +17,7 @@ def follow(*listings: dict[str, int], interval: int = SECOND) -> FileChanges:
 
 @pytest.mark.parametrize(
     ("before", "after", "is_split"),
-    [(500, 520, True), (400, 512, False), (512, 600, False), (600, 600, False), (900, 30, False)],
+    [(500, 520, True), (400, 512, False), (512, 600, False), (0, 600, False), (900, 30, False)],
 )
 def test_write_is_split_if_it_has_bytes_on_both_sides_of_a_sector_boundary(
     before: int, after: int, is_split: bool
