@@ -23,7 +23,7 @@ class NoFaultOptions(Options):
         concurrency: How many requests may be pending at a time. Without it, the clients send
             volleys of simultaneous requests.
         heals: The labels of earlier faults of the episode, which end in this order. `duration`
-            then counts from when the nodes serve, and with 0s the next fault follows at once.
+            then counts from when the nodes serve, and with 0s the clients rest meanwhile.
         failovers: Replaces `duration` with this multiple of the time that a failover has taken.
     """
 

@@ -219,6 +219,8 @@ class EpisodePacer:
         if not options.heals:
             yield from self._run_clients(options)
             return
+        if not options.duration:  # Updates would bury the state that the next fault is to find.
+            self._load.reserve(dict.fromkeys(self._system.nodes, ALL))
         stopped = [fault for fault in self._active if fault.stops_nodes]
         by_label = {fault.entry.options.get("label"): fault for fault in self._active}
         for label in options.heals:

@@ -190,7 +190,7 @@ def _list_failing_disks(system: System) -> Iterator[StandardEpisode]:
     for call in ("write", "sync"):
         steps = (
             _fault(
-                "io-error", "200ms", call=call, targets=select_all_nodes(system), label="errors"
+                "io-error", "400ms", call=call, targets=select_all_nodes(system), label="errors"
             ),
             _heal("errors", duration="0s"),
             _fault("kill", "0s"),
