@@ -166,3 +166,21 @@ def as_int(value: Any) -> int | None:
 def result_int_field(call: Call, field: str) -> int | None:
     """Return an integer field of a call's result, or None if there is no such integer."""
     return as_int(call.result.get(field)) if isinstance(call.result, dict) else None
+
+
+def collect_distinct_integers(value: Any) -> set[Hashable] | None:
+    """Return the elements of a list of distinct integers, or None for any other value.
+
+    The reads of a set return millions of elements, and this avoids asking each for its type.
+
+    >>> [collect_distinct_integers(each) for each in ([2, 1], [1, 1], [2, True], [2, 1.0], ["a"])]
+    [{1, 2}, None, None, None, None]
+    """
+    try:
+        if type(value) is not list or type(sum(value)) is not int:
+            return None
+    except (TypeError, OverflowError):
+        return None
+    elements: set[Hashable] = set(value)
+    has_boolean = any(n in elements and type(value[value.index(n)]) is bool for n in (0, 1))
+    return None if has_boolean or len(elements) < len(value) else elements

@@ -9,7 +9,12 @@ from operator import itemgetter
 from msgspec.structs import replace
 
 from weaklink.checker.base.loss_age import CrashTimeline
-from weaklink.checker.base.op_queries import filter_calls, ok_calls, sort_by_completion
+from weaklink.checker.base.op_queries import (
+    collect_distinct_integers,
+    filter_calls,
+    ok_calls,
+    sort_by_completion,
+)
 from weaklink.checker.base.violation import (
     Violation,
     format_process,
@@ -20,12 +25,7 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.client_reads import find_replica_inspections
-from weaklink.checker.properties.per_key_base import (
-    IndependentChecker,
-    KeyResult,
-    collect_distinct_integers,
-    read_elements,
-)
+from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, read_elements
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.formatting import format_value

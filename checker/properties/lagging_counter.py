@@ -12,8 +12,7 @@ from weaklink.checker.base.violation import Violation
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.properties.counter import explain_out_of_bounds, list_read_bounds
 from weaklink.checker.properties.per_key_base import IndependentChecker, KeyResult, parse_amount
-from weaklink.checker.run.convergence import LAG_REMEDY
-from weaklink.harness.analysis.replica_lag import QUIET_PERIOD, is_delayed
+from weaklink.harness.analysis.replica_lag import LAG_REMEDY, QUIET_PERIOD, is_delayed
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import Call, History
 

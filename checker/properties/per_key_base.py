@@ -194,24 +194,6 @@ def read_elements(call: Call) -> Sequence[Hashable]:
     return [value_key(element) for element in value]
 
 
-def collect_distinct_integers(value: Any) -> set[Hashable] | None:
-    """Return the elements of a list of distinct integers, or None for any other value.
-
-    The reads of a set return millions of elements, and this avoids asking each for its type.
-
-    >>> [collect_distinct_integers(each) for each in ([2, 1], [1, 1], [2, True], [2, 1.0], ["a"])]
-    [{1, 2}, None, None, None, None]
-    """
-    try:
-        if type(value) is not list or type(sum(value)) is not int:
-            return None
-    except (TypeError, OverflowError):
-        return None
-    elements: set[Hashable] = set(value)
-    has_boolean = any(n in elements and type(value[value.index(n)]) is bool for n in (0, 1))
-    return None if has_boolean or len(elements) < len(value) else elements
-
-
 def _is_keyed_result(value: Any, key: Any) -> bool:
     """Return whether a result has the form `[key, elements]`."""
     is_pair = isinstance(value, list) and len(value) == 2 and values_equal(value[0], key)

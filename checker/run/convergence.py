@@ -14,7 +14,7 @@ from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.analysis.backlogs import find_backlog
-from weaklink.harness.analysis.replica_lag import is_delayed
+from weaklink.harness.analysis.replica_lag import LAG_REMEDY, is_delayed
 from weaklink.harness.base.text import join_truncated
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
@@ -27,11 +27,6 @@ from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 
 ABSENT = object()
 MIN_NUMBERED_ENTRIES = 3  # In a shorter log, a key or a term can look like a count.
-LAG_REMEDY = (
-    "Look in the nodes' logs for an error that stopped the replication. If replicas may lag for "
-    "this long by design, set the plan's `recovery_time` to the longest lag, as in "
-    "`recovery_time: 60s`."
-)
 
 
 class ConvergenceChecker:

@@ -14,7 +14,13 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.loss_age import CrashTimeline, LossAge
-from weaklink.checker.base.op_queries import filter_calls, group_by, group_by_key, ok_calls
+from weaklink.checker.base.op_queries import (
+    collect_distinct_integers,
+    filter_calls,
+    group_by,
+    group_by_key,
+    ok_calls,
+)
 from weaklink.checker.base.violation import (
     Violation,
     describe_unexpected_element,
@@ -26,9 +32,12 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.symptoms import CAUSE_FIELD
-from weaklink.checker.properties.per_key_base import collect_distinct_integers
-from weaklink.checker.run.convergence import LAG_REMEDY
-from weaklink.harness.analysis.replica_lag import SetProgress, is_delayed, list_late_set_reads
+from weaklink.harness.analysis.replica_lag import (
+    LAG_REMEDY,
+    SetProgress,
+    is_delayed,
+    list_late_set_reads,
+)
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.text import join_truncated, join_with_conjunction, pluralize
 from weaklink.harness.history import formatting

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
-from asyncio.subprocess import PIPE
+from asyncio.subprocess import PIPE, Process
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -98,6 +98,7 @@ class SimulatedHost(LocalCallMixin):
                 host=self.name,
                 errno=error.errno,
             ) from None
+        assert isinstance(child, Process), "a simulation runs on asyncio's own event loop"
         try:
             async with asyncio.timeout(timeout_s):
                 output = await child.communicate(input)
