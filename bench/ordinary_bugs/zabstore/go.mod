@@ -1,0 +1,3 @@
+module zabstore
+
+go 1.19

@@ -1,0 +1,20 @@
+driver: live
+nodes: 3
+workload: {name: cas-register, cas_missing_keys: true}
+nemesis: standard
+system:
+  command: [./zabstore, -mode, plain, -id, "{node}", -client, "{address}:{client}", -peer, "{address}:{peer}", -peers, "{peers}", -data, "{data}"]
+  ports: [client, peer]
+  peer_format: "{node}={address}:{peer}"
+  timeout: 2s
+  healthcheck: {get: /status}
+  role: {get: /status, name: role, names: {leader: leader, follower: follower}, epoch: epoch}
+  dump: {get: /dump}
+  client:
+    mismatch_if: {status: 409}
+    fail_if: {status: 503}
+    http:
+      read: {get: "/kv/{key}", value_path: value}
+      write: {put: "/kv/{key}", json: {value: "{value}"}}
+      delete: {delete: "/kv/{key}"}
+      cas: {post: "/kv/{key}/cas", json: {old: "{old}", value: "{new}"}}

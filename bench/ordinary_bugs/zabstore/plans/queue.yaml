@@ -1,0 +1,17 @@
+driver: live
+nodes: 3
+workload: queue
+nemesis: standard
+system:
+  command: [./zabstore, -mode, plain, -id, "{node}", -client, "{address}:{client}", -peer, "{address}:{peer}", -peers, "{peers}", -data, "{data}"]
+  ports: [client, peer]
+  peer_format: "{node}={address}:{peer}"
+  timeout: 2s
+  healthcheck: {get: /status}
+  role: {get: /status, name: role, names: {leader: leader, follower: follower}, epoch: epoch}
+  dump: {get: /dump}
+  client:
+    fail_if: {status: 503}
+    http:
+      enqueue: {post: /queues/q, json: {value: "{value}"}}
+      dequeue: {post: /queues/q/dequeue, value_path: value}
