@@ -25,6 +25,7 @@ from weaklink.harness.interfaces.system import is_import_path, short_name
 from weaklink.harness.plan.schema import NO_FAULT, Plan, list_package_names
 from weaklink.harness.results.outcomes import EVIDENCE_CHECK
 from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE, DataEffect, get_fault_type
+from weaklink.nemesis.episodes.visits import cuts_guessed_link
 from weaklink.nemesis.validation.kinds import has_data_effect
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
@@ -176,7 +177,8 @@ def _list_optional_effects(plan: Plan) -> set[str]:
     """Return the packages of a plan's episodes that may find nothing to act on.
 
     A preparation only makes the last fault more harmful. An episode does not wait for unsynced
-    data, and only the drivers of programs report that there was none.
+    data, and only the drivers of programs report that there was none. A link between ranks is a
+    guess at which nodes talk to each other.
     """
     if not plan.has_episodes:
         return set()
@@ -187,7 +189,8 @@ def _list_optional_effects(plan: Plan) -> set[str]:
     optional = set()
     for index, package in enumerate(list_package_names(plan)):
         is_preparation = episodes[index] and episodes[index] in episodes[index + 1 :]
-        if is_preparation or plan.nemesis[index].name in may_miss:
+        fault = plan.nemesis[index]
+        if is_preparation or fault.name in may_miss or cuts_guessed_link(fault):
             optional.add(package)
     return optional
 

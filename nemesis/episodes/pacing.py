@@ -22,7 +22,12 @@ from weaklink.nemesis.episodes.node_choice import NodeChoice
 from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.outages import Failover, Outages
 from weaklink.nemesis.episodes.schedules import schedule_visit
-from weaklink.nemesis.episodes.visits import EpisodeVisit, can_inspect_nodes, has_own_targets
+from weaklink.nemesis.episodes.visits import (
+    EpisodeVisit,
+    can_inspect_nodes,
+    cuts_guessed_link,
+    has_own_targets,
+)
 from weaklink.nemesis.episodes.waits import Waits
 from weaklink.nemesis.faults.fault_report import NOTHING_TO_HEAL
 from weaklink.nemesis.recorded.episodes import FailoverOutcome
@@ -391,7 +396,7 @@ class EpisodePacer:
             return
         serving = [node for node in self._list_peers(nodes) if node not in self._nodes_out]
         if not (yield from self._waits.for_snapshot(serving, self._nodes_out, timeout)):
-            result.miss("the files showed no snapshot")
+            result.miss("no snapshot was seen, so the node may have caught up from the log")
 
     def _hold_for_other_keys(self, duration: Nanos) -> Script[None]:
         """Wait for keys that have a leader of their own, as shards do, and hold the fault again."""
@@ -464,6 +469,8 @@ class EpisodePacer:
         evidence = self._observer.fault_reports[fault.package.name].evidence
         if fault.entry.name == IO_ERROR.name and not evidence.get("failed"):
             result.miss(f"no node tried to {fault.entry.options.get('call', 'sync')} a file")
+        if cuts_guessed_link(fault.entry) and not evidence.get("dropped"):
+            result.miss("the nodes that lost each other had nothing to send")
 
     def _heal_package(self, package: NemesisPackage) -> Script[None]:
         """End a fault, and try again if that fails, as when a member cannot be added yet."""

@@ -117,6 +117,18 @@ def has_own_targets(fault: ComponentSpec) -> bool:
     return not fault.options.keys().isdisjoint(TARGET_KEYS)
 
 
+def cuts_guessed_link(fault: ComponentSpec) -> bool:
+    """Return whether an entry cuts a link to a rank, whose ends may never talk to each other.
+
+    >>> cuts_guessed_link(ComponentSpec("partition", {"links": [["db.busiest", "db.third-node"]]}))
+    True
+    >>> cuts_guessed_link(ComponentSpec("partition", {"links": [["leader", "follower"]]}))
+    False
+    """
+    cuts_links = "links" in fault.options
+    return cuts_links and bool(list_names(parse_targets(fault.options), NameKind.RANK))
+
+
 def can_inspect_nodes(plan: Plan, system: System) -> bool:
     """Return whether the driver can show the files and the traffic of the nodes."""
     return isinstance(system, ExternalSystem | StdioSystem) and not plan.driver.is_simulated
