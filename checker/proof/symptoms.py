@@ -183,6 +183,11 @@ _PROMISE_BY_CHECK = {
 _UNSPECIFIC_CODES = frozenset({FindingCode.CUSTOM, FindingCode.EXPECTED_VIOLATION_MISSING})
 
 
+def is_missing_failover(finding: Finding) -> bool:
+    """Return whether a finding says that, in an episode, the other nodes did not take over."""
+    return finding.code == FindingCode.TOO_FEW_OPERATIONS and "episodes" in finding.details
+
+
 def classify_finding(check: str, finding: Finding) -> Symptom:
     """Return the symptom of a violation that the check named `check` has found.
 

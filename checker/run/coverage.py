@@ -57,8 +57,9 @@ _OUTAGE_REMEDY = (
     f"{_NO_FAILOVER} in the plan. To make a long outage a failure, set `max_outage` in `limits`."
 )
 FAILOVER_REMEDY = (
-    f"If the system has no failover, set {_NO_FAILOVER} in the plan. To make a long outage a "
-    "failure, set `max_outage` in `limits`."
+    "They were a majority, so look in their logs for why they did not take over. If the system is "
+    f"not meant to fail over, set {_NO_FAILOVER} in the plan. To make a long outage a failure, "
+    "set `max_outage` in `limits`."
 )
 _ROLE_REMEDY = (
     "If the plan has a `role`, compare its `name` and `names` with what the nodes answer. Without "

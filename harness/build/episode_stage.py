@@ -49,6 +49,7 @@ from weaklink.nemesis.recorded.episodes import (
     EPISODE_START_F,
     EpisodeEnd,
     EpisodeStart,
+    FailoverOutcome,
     ReplicaOutcome,
 )
 from weaklink.nemesis.targets import NameKind, list_names
@@ -165,7 +166,8 @@ class EpisodeStage:
             visit = visits[number % len(visits)]
             number += 1
             elapsed = self._runner.now - start
-            if self._is_over() or self.has_failed:
+            # A violation in the baseline must not keep every cluster from having a visit.
+            if self._is_over() or (self.has_failed and number > 1):
                 return
             if number > len(visits) and elapsed >= plan.time_limit:
                 return
@@ -186,6 +188,8 @@ class EpisodeStage:
                 return
             if outcome.leaves_damage:
                 return  # Later faults could repair the damage.
+            if outcome.failover is FailoverOutcome.UNSERVED and plan.stops_after_failed_visit:
+                return  # A replica may be broken for good, which later visits would only repeat.
             if outcome.skipped_faults and self._lacks_role(visit):
                 return  # The run cannot pass, and each later visit would wait for the role too.
 
@@ -199,19 +203,20 @@ class EpisodeStage:
     def _check_history(self, visit: EpisodeVisit) -> Script[bool]:
         """Have the history checked up to the end of a visit, and return whether it is valid.
 
-        A visit with schedules may be briefer than its check, so the run does not wait for that.
+        The visits that a search draws may be briefer than their checks, so it does not wait.
         """
         online = self._online
         if online is None or self._is_over():
             return False
-        deadline = self._runner.now + (0 if visit.has_schedules else MAX_CHECK_WAIT)
+        is_drawn = visit.has_schedules and self._built.plan.episode_deadline is not None
+        deadline = self._runner.now + (0 if is_drawn else MAX_CHECK_WAIT)
 
         def await_check() -> Script[None]:
             while online.is_checking() and self._runner.now < deadline:
                 yield gen.sleep(CHECK_POLL_INTERVAL)
 
         yield from await_check()
-        request = CheckRequest(is_at_checkpoint=True, is_required=not visit.has_schedules)
+        request = CheckRequest(is_at_checkpoint=True, is_required=not is_drawn)
         online.request_check(request)
         yield from await_check()
         covers_all = not self._built.workload.needs_final_reads

@@ -12,9 +12,14 @@ from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
 from weaklink.checker.proof.anomaly import Anomaly
-from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
-from weaklink.checker.proof.symptoms import NODE_CRASHED, Promise, Symptom, classify_finding
+from weaklink.checker.proof.symptoms import (
+    NODE_CRASHED,
+    Promise,
+    Symptom,
+    classify_finding,
+    is_missing_failover,
+)
 from weaklink.checker.run.coverage import FAILOVER_REMEDY
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED
@@ -101,7 +106,7 @@ def tabulate_run(
         if outcome.exit_code == EXIT_FAILED and not outcome.missing_findings:
             visit = None if index is None else visits[index]
             findings.append(_describe_violation(plan, violation, outcome, visit))
-    if outcomes.get("coverage") and outcomes["coverage"].has_code(FindingCode.TOO_FEW_OPERATIONS):
+    if "coverage" in outcomes and any(map(is_missing_failover, outcomes["coverage"].findings)):
         findings += list_missing_failovers(plan, visits)
     return EpisodeTable(
         merge_rows(rows),

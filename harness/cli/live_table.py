@@ -13,6 +13,7 @@ from weaklink.harness.report.text.episode_table import (
     HEADINGS,
     align_cells,
     describe_finding,
+    describe_observation,
     format_table,
     list_cells,
     list_episodes_not_run,
@@ -93,7 +94,9 @@ class LiveTable:
             return
         self._printed_symptoms.add(finding.symptom)
         place = sanitize_line(finding.visit or "before the first episode")
-        self._print(f"  > {place}: {describe_finding(finding)}", _ROW_COLORS[finding.verdict])
+        # Until the visit has ended, no check can tell a stale read from a lost write.
+        text = describe_finding(finding) if finding.check else describe_observation(finding)
+        self._print(f"  > {place}: {text}", _ROW_COLORS[finding.verdict])
 
     def _print_row(self, row: EpisodeRow, remark: str) -> None:
         self._printed_rows[row.name] = row

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from weaklink.checker.interface import Verdict, format_log_excerpts
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import GapCode
+from weaklink.checker.proof.symptoms import is_missing_failover
 from weaklink.harness.analysis.antithesis_assertions import (
     AssertionCoverage,
     find_uncovered_assertions,
@@ -130,13 +131,13 @@ def format_run_summary(
         return "  ".join(filter(None, parts))
 
     table = outcome.episode_table
-    has_findings = any(finding.verdict == Verdict.INVALID for finding in table.findings)
+    has_findings = bool(table.findings)
     body = []
     if table.rows and printed is not Printed.TABLE:
         body += [*format_table(table), ""]
     if has_findings:
         body += format_findings(table, outcome.directory.parent if outcome.directory else None)
-    if has_findings and not is_verbose():
+    if has_findings and not is_verbose() and _is_explained_by_findings(outcome):
         body += format_rows(_select_caveats(outcome))
     else:
         body += format_checks(outcome.results, evidence, outcome.nearby_faults)
@@ -176,6 +177,14 @@ def format_findings(table: EpisodeTable, runs_dir: Path | None) -> list[str]:
         lines += [f"   {line}" for line in details]
         lines.append("")
     return lines
+
+
+def _is_explained_by_findings(outcome: RunResult) -> bool:
+    """Return whether the findings of a test give every reason for its status."""
+    if any(finding.verdict == Verdict.INVALID for finding in outcome.episode_table.findings):
+        return True
+    checks = select_new_failures(omit_early_end(outcome.results)).values()
+    return all(is_missing_failover(finding) for check in checks for finding in check.findings)
 
 
 def _select_caveats(outcome: RunResult) -> dict[str, list[str]]:

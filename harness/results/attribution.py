@@ -17,6 +17,7 @@ from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import find_crash_time
 from weaklink.checker.proof.gaps import GapCode
+from weaklink.checker.proof.symptoms import is_missing_failover
 from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -298,6 +299,10 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
     if check_name == "faults-applied":
         return FailureAttribution(
             PLAN, "A fault had no effect, so the run did not test what the plan describes."
+        )
+    if any(map(is_missing_failover, outcome.findings)):
+        return FailureAttribution(
+            SYSTEM, "A majority of the nodes did not take over. Look for the reason in their logs."
         )
     if check_name == "coverage":
         return FailureAttribution(

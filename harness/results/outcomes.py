@@ -13,6 +13,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.exhibits import PartialLinearization
 from weaklink.checker.proof.findings import Finding, list_remedies
 from weaklink.checker.proof.gaps import Gap, GapCode
+from weaklink.checker.proof.symptoms import is_missing_failover
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
@@ -128,12 +129,15 @@ def compare_all_with_expected(
 
 
 def omit_early_end(outcomes: Mapping[str, CheckOutcome]) -> Mapping[str, CheckOutcome]:
-    """Return the outcomes of a failed run without the gap of episodes that other runs have.
+    """Return the outcomes of a run with a finding, without the gap of episodes of other runs.
 
     Those of any other run are unchanged, because the gap may be why it did not pass.
     """
     coverage = outcomes.get("coverage")
-    if coverage is None or all(outcome.exit_code != EXIT_FAILED for outcome in outcomes.values()):
+    if coverage is None:
+        return outcomes
+    has_failed = any(outcome.exit_code == EXIT_FAILED for outcome in outcomes.values())
+    if not (has_failed or any(map(is_missing_failover, coverage.findings))):
         return outcomes
     gaps = tuple(gap for gap in coverage.gaps if gap.code != GapCode.RUN_NOT_FINISHED)
     if gaps == coverage.gaps:

@@ -96,8 +96,7 @@ def plan_next_run(
     if last is None or plan.stops_at_violation or not plan.stops_after_failed_visit:
         return None
     outcome = last.outcome
-    has_violation = any(each.verdict is Verdict.INVALID for each in result.episode_table.findings)
-    if not (has_violation or (outcome and outcome.leaves_damage)):
+    if not (result.episode_table.findings or (outcome and outcome.leaves_damage)):
         return None
     visits = list_visits(plan, system)
     remaining = visits[last.header.number :]

@@ -90,7 +90,7 @@ class TableFollower:
     def _publish_progress(self) -> None:
         *passed, current = self._visits
         header = current.header
-        unfinished = []
+        unfinished = self._names[-1:]  # While the visits repeat, the table is not finished.
         if header.number <= header.total and header.name in self._names:
             unfinished = self._names[self._names.index(header.name) :]
         progress = EpisodeTable(

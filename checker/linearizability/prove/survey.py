@@ -1,8 +1,8 @@
 """Explain each distinct kind of violation among the invalid keys of a history.
 
 A proof is too costly to find for thousands of keys. So the first few keys get one, and any other
-only if its claim is of a new kind. In a run on registers, a key can also have more to show than its
-first violation: a lost write, and whatever remains wrong without its ordinary reads.
+only if its claim is of a new kind. In episodes on registers, a key can also have more to show than
+its first violation: a lost write, and whatever remains wrong without its ordinary reads.
 
 A finding's detail `caused_by` is the code of a violation from which it may merely follow.
 """
@@ -32,6 +32,7 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.symptoms import CAUSE_FIELD
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import STAGE_F
+from weaklink.nemesis.recorded.episodes import EPISODE_START_F
 
 if TYPE_CHECKING:
     from weaklink.checker.linearizability.prove.causes import CauseFinder
@@ -72,8 +73,9 @@ class ViolationSurvey:
     ) -> None:
         self._history = history
         self._budget = budget
-        # The history of another tool does not say when its system was at rest.
-        self._is_run = bool(history.observations(STAGE_F))
+        # The history of another tool does not say when its system was at rest. Without episodes,
+        # it is chance whether a loss lasts until the end, so one bug would get two signatures.
+        self._has_episodes = all(map(history.observations, (STAGE_F, EPISODE_START_F)))
         suspects = [
             self._make_suspect(key, KeyViolation(history, model, ops, verdict, budget))
             for key, ops, verdict in invalid_keys
@@ -120,7 +122,7 @@ class ViolationSurvey:
         return put_distinct_first(ordered, lambda anomaly: anomaly.finding)
 
     def _make_suspect(self, key: Any, violation: KeyViolation) -> _Suspect:
-        if not self._is_run or violation.model_name not in _REGISTER_MODELS:
+        if not self._has_episodes or violation.model_name not in _REGISTER_MODELS:
             return _Suspect(key, violation, None)
         (initial,) = violation.model.initial()
         return _Suspect(key, violation, RegisterIndex(list(violation.ops), initial))

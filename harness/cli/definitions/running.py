@@ -60,7 +60,7 @@ _record_option = click.option(
 @click.option(
     "--fail-fast",
     is_flag=True,
-    help="End a test with episodes at its first failure, and start no more runs after one that "
+    help="End a test with episodes at its first finding, and start no more runs after one that "
     "does not pass. Those in progress still finish.",
 )
 @click.option(

@@ -84,10 +84,14 @@ def format_table(table: EpisodeTable) -> list[str]:
 
 def describe_finding(finding: EpisodeFinding) -> str:
     """Return a finding's symptom and what happened, in one line."""
-    name = finding.symptom.name
+    return f"{sanitize_line(finding.symptom.name)}: {describe_observation(finding)}"
+
+
+def describe_observation(finding: EpisodeFinding) -> str:
+    """Return what happened, without the name of the symptom."""
     start, parenthesis, label = finding.summary.rpartition(" (")
-    repeats_name = parenthesis and name.startswith(label.removesuffix(")"))
-    return sanitize_line(f"{name}: {start if repeats_name else finding.summary}")
+    repeats_name = parenthesis and finding.symptom.name.startswith(label.removesuffix(")"))
+    return sanitize_line(start if repeats_name else finding.summary)
 
 
 def describe_episodes(finding: EpisodeFinding) -> str:

@@ -30,8 +30,8 @@ from weaklink.harness.run.run_plan import run_plan
 Output = pytest.CaptureFixture[str]
 WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
 CHECK_STALE_READ = ["check", "stale.jsonl", "--model", "cas-register"]
-SPLIT_BRAIN = ["toy-split-brain", "--set", "stop_on=invalid", "--set", "nemesis.0.at=1s"]
-EXPLAIN_KEY = "weaklink.checker.linearizability.prove.provers.ExplainedKey"
+SPLIT_BRAIN = ["toy-split-brain", "--set", "time_limit=3s", "--set", "nemesis.0.at=1s"]
+EXPLAIN_KEY = "weaklink.checker.linearizability.prove.survey.ExplainedKey"
 
 
 @pytest.fixture(autouse=True)

@@ -11,6 +11,7 @@ from tests.integration.plans.test_episodes import CRASH, ISOLATE, make_plan, run
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.symptoms import STALE_READ, Promise
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.build.episode_stage import EpisodeStage
 from weaklink.harness.executors.series import run_test
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.episode_table import EpisodeTable
@@ -157,3 +158,11 @@ def test_live_run_without_an_anomaly_has_all_its_episodes() -> None:
     result = run_plan(make_plan(ISOLATE, CRASH, driver="live"))
     assert result.exit_code == EXIT_OK
     assert result.episodes.is_complete
+
+
+def test_violation_before_the_first_visit_does_not_end_the_test(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A slow baseline of a live run is checked too, and may have a stale read."""
+    monkeypatch.setattr(EpisodeStage, "_has_alarm", lambda stage: True)
+    assert run_plan(make_plan(QUIET, CRASH), RunOptions()).last_visit.header.name == "quiet"

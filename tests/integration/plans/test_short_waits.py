@@ -13,6 +13,9 @@ from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.symptoms import NO_RECOVERY, Promise
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.check.episode_verdicts import NO_FAILOVER
+from weaklink.harness.cli.summary import format_run_summary
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.executors.series import run_test
 from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, START_TIMEOUT
 from weaklink.harness.results.run_result import RunResult
@@ -24,7 +27,9 @@ CRASH_EACH = CRASH | {"episode": "crash-each", "targets": {"one_of": ["n2", "n3"
 FOREVER = float("inf")
 
 
-def run_series(script: StoreScript, *nemesis: Any) -> tuple[RunResult, list[RunResult]]:
+def run_series(
+    script: StoreScript, *nemesis: Any, **keys: Any
+) -> tuple[RunResult, list[RunResult]]:
     """Return the result of a test, and those of its runs."""
     runs = []
 
@@ -32,7 +37,7 @@ def run_series(script: StoreScript, *nemesis: Any) -> tuple[RunResult, list[RunR
         runs.append(run_plan(runnable, options))
         return runs[-1]
 
-    built = build_script_plan(script, nemesis=list(nemesis), time_limit="1ms")
+    built = build_script_plan(script, nemesis=list(nemesis), time_limit="1ms", **keys)
     return run_test(built, RunOptions(findings_only=True), execute), runs
 
 
@@ -103,3 +108,29 @@ def test_wait_that_ended_without_a_verdict_stays_long() -> None:
     _, (first, second) = run_series(fail_at_random, CRASH, CRASH | {"episode": "again"})
     assert first.last_visit.outcome.expired_failure and first.exit_code == EXIT_UNKNOWN
     assert measure_last_visit(second) > SERVICE_TIMEOUT
+
+
+def test_missing_failover_ends_its_run_and_is_awaited_only_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    paused_nodes = []
+    real_pause = StateMachineSimulator.pause
+
+    def record_pause(simulator: StateMachineSimulator, node: Any) -> None:
+        paused_nodes.append(node)
+        real_pause(simulator, node)
+
+    def need_all_nodes(_: StoreRequest) -> Any:
+        return any(node.paused for node in paused_nodes) and "timeout"
+
+    monkeypatch.setattr(StateMachineSimulator, "pause", record_pause)
+    pause = {"episode": "pause", "fault": "pause", "targets": "n1", "duration": "200ms"}
+    nemesis = [pause, pause | {"episode": "again"}]
+    result, runs = run_series(need_all_nodes, *nemesis, thresholds={})
+    (finding,) = result.episode_table.findings
+    assert (finding.symptom, finding.episodes) == (NO_FAILOVER, ("pause", "again"))
+    assert result.exit_code == EXIT_UNKNOWN
+    healed = [run.last_visit.outcome.healed_at for run in runs]
+    assert healed[0] > SERVICE_TIMEOUT and healed[1] < 10 * SECOND
+    plan = build_script_plan(need_all_nodes, nemesis=nemesis).plan
+    assert "1. No failover" in format_run_summary(result, plan)

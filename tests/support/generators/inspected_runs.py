@@ -18,6 +18,7 @@ from weaklink.harness.interfaces.service_check import (
     RunStage,
     ServiceReport,
 )
+from weaklink.nemesis.recorded.episodes import EPISODE_START_F
 
 
 class RunRecorder:
@@ -26,6 +27,7 @@ class RunRecorder:
     def __init__(self) -> None:
         self._ops: list[Op] = []
         self._now = 0
+        self._record(Op(index=0, time=0, type="info", process=WATCH, f=EPISODE_START_F, value=None))
         self.enter(RunStage.WORKLOAD)
 
     def enter(self, stage: RunStage) -> None:

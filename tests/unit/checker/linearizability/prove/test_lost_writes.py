@@ -27,6 +27,7 @@ from weaklink.harness.interfaces.service_check import (
     ServiceReport,
     ServiceSymptom,
 )
+from weaklink.nemesis.recorded.episodes import EPISODE_START_F
 
 
 def check(history: History, model: Any = None) -> CheckResult:
@@ -187,11 +188,12 @@ def test_system_that_has_not_recovered_proves_no_loss() -> None:
     assert list_symptoms(check(run.finish(ServiceReport(failure=failure)))) == ["stale read"]
 
 
-def test_history_without_stages_has_no_lost_writes() -> None:
+@pytest.mark.parametrize("missing", [STAGE_F, EPISODE_START_F])
+def test_history_without_stages_or_episodes_has_no_lost_writes(missing: str) -> None:
     run = write_twice()
     run.rest()
     run.inspect(1, 1, 1)
-    history = History([op for op in run.finish().ops if op.f != STAGE_F])
+    history = History([op for op in run.finish().ops if op.f != missing])
     assert [finding.code for finding in check(history).findings] == ["real-time-conflict"]
 
 
