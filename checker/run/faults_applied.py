@@ -108,7 +108,8 @@ class FaultsAppliedChecker:
             if metrics.get("bypassed"):
                 problems.append(_explain_bypass(kind, fault_events[0].name))
                 continue
-            if package in self.optional_effects or (self.in_episodes and not metrics["installed"]):
+            is_optional = (package or kind) in self.optional_effects  # A sole package has no name.
+            if is_optional or (self.in_episodes and not metrics["installed"]):
                 continue
             if not metrics["scheduled"]:  # Only the final heal ran.
                 problems.append(

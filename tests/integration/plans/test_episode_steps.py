@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.support.fakes.scripted_store import run_script
 from weaklink.harness.base.durations import MS, parse_duration
-from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.run.options import RunOptions
@@ -110,3 +110,14 @@ def test_visit_stands_for_those_that_would_be_alike() -> None:
     assert [episode.header.name for episode in episodes] == ["a", "a", "a", "b"]
     assert {episode.outcome.nodes for episode in episodes[:3]} == {("n1",), ("n2",), ("n3",)}
     assert count_episodes(episodes).is_complete
+
+
+@pytest.mark.parametrize(
+    "link, exit_code", [(["busiest", "second-node"], EXIT_OK), (["n1", "n2"], EXIT_UNKNOWN)]
+)
+def test_only_a_guessed_link_may_carry_no_messages(link: list[str], exit_code: int) -> None:
+    cut = {"episode": "cut", "fault": "partition", "links": [link]}
+    result, _ = run_script(lambda _: None, nemesis=[cut], time_limit="1ms")
+    assert result.exit_code == exit_code
+    is_remarked = "had nothing to send" in result.last_visit.outcome.missed_effect
+    assert is_remarked == (exit_code == EXIT_OK)
