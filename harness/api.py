@@ -45,7 +45,7 @@ def run(
     """Run a plan once, and check the recorded history.
 
     A simulated run that fails is repeated once. The result's `replay` says whether it reproduced.
-    A test with episodes goes on after a failure. The result is then that of the first run that
+    A test with episodes continues after a failure. The result is then that of the first run that
     failed, and its `episode_table` has the verdicts and the findings of the whole test.
     If the plan has a matrix, select one cell with the overrides, or use `run_matrix`.
 

@@ -1,7 +1,7 @@
 """Check a history while it grows, so that a run can end at its first violation.
 
 A check covers a prefix of the history, in which pending operations are indeterminate. Some checkers
-can judge any prefix, and others only one that ends with the checkpoint after a visit. No verdict of
+can check any prefix, and others only one that ends with the checkpoint after a visit. No verdict of
 a run rests on these checks alone, because its whole history is checked again at the end.
 """
 

@@ -68,7 +68,7 @@ _CHECKS_OF_LIVE_NODES = ("availability", "convergence")
 _REPLICA_CELLS = {
     ReplicaOutcome.EQUAL: _OK,
     ReplicaOutcome.BEHIND: EpisodeCell(Verdict.UNKNOWN, ("behind",)),
-    ReplicaOutcome.DIFFERENT: _UNKNOWN,  # Until the check `convergence` has judged the difference.
+    ReplicaOutcome.DIFFERENT: _UNKNOWN,  # Until the check `convergence` has given its verdict.
 }
 
 
@@ -94,7 +94,7 @@ def tabulate_run(
     violations = _list_violations(results, outcomes)
     checked_count = _count_checked_visits(visits, violations, outcomes)
     rows = [
-        judge_visit(plan, visit, is_checked=index < checked_count)
+        make_visit_row(plan, visit, is_checked=index < checked_count)
         for index, visit in enumerate(visits)
     ]
     findings = []
@@ -121,7 +121,7 @@ def _count_checked_visits(
     violations: Sequence[_Violation],
     outcomes: Mapping[str, CheckOutcome],
 ) -> int:
-    """Return for how many visits the check of the whole history has judged the answers.
+    """Return for how many visits the check of the whole history has covered the answers.
 
     A checker need not report more than its first violation, which may therefore hide later ones.
     """
@@ -136,10 +136,10 @@ def _count_checked_visits(
     return min(failed, default=len(visits)) + 1
 
 
-def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False) -> EpisodeRow:
+def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False) -> EpisodeRow:
     """Return the row of a visit, as far as its own record tells, and so without any violation.
 
-    `is_checked` says that the workload's checks have judged it at the end of the run.
+    `is_checked` says that the workload's checks have covered it at the end of the run.
     """
     outcome = visit.outcome
     name = _name_row(plan, visit)
@@ -158,7 +158,7 @@ def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False)
             cells[Promise.RECOVERY] = EpisodeCell(Verdict.VALID, time_ns=time_ns)
     if replicas := _REPLICA_CELLS.get(outcome.replicas):
         cells[Promise.REPLICAS] = replicas
-    if failover := _judge_failover(outcome):
+    if failover := _make_failover_cell(outcome):
         cells[Promise.FAILOVER] = failover
 
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
@@ -173,7 +173,7 @@ def judge_visit(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = False)
     )
 
 
-def _judge_failover(outcome: EpisodeEnd) -> EpisodeCell | None:
+def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:
     if outcome.failover is FailoverOutcome.SERVED and outcome.failover_time is None:
         return EpisodeCell(Verdict.VALID, ("served",))  # Nothing shows that a node took over.
     if outcome.failover is FailoverOutcome.SERVED:

@@ -51,7 +51,7 @@ class RunProgress:
         self._start_over(())
 
     def _start_over(self, ops: Sequence[Op]) -> None:
-        """Follow another history, as when a test goes on with a fresh cluster."""
+        """Follow another history, as when a test continues with a fresh cluster."""
         self.counts = {OK: 0, FAIL: 0, INFO: 0}
         self._first_op = ops[0] if ops else None
         self._next_index = 0

@@ -1,7 +1,7 @@
 """The verdict of each episode of a test, and its distinct findings, as results.json stores them.
 
-A test that goes on after a failure is a series of ordinary runs, one for each cluster. Each run has
-a table of its own visits, and the series' main run has the table of them all.
+A test that continues after a failure is a series of ordinary runs, one for each cluster. Each run
+has a table of its visits, and the series' main run has the table of them all.
 """
 
 from __future__ import annotations

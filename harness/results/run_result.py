@@ -105,8 +105,8 @@ class RunResult(RunObservations, frozen=True):
         nearby_faults: The lines of a timeline of the main violation and the faults near it.
         build: The commit, and the digest of the programs that ran.
         circumstances: Those of the occurrences of each unexpected violation, by signature.
-        episode_table: The verdicts of the episodes, and the distinct findings. If the test went on
-            with other clusters after this run had failed, it covers their runs too.
+        episode_table: The verdicts of the episodes, and the distinct findings. If the test
+            continued with other clusters after this run had failed, it covers their runs too.
     """
 
     plan: str

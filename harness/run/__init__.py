@@ -7,7 +7,7 @@
   that report again.
 - `failure_replay` repeats a failed simulated run at once, unless recording it has done that. `harm`
   continues one past a violated rule.
-- `series` decides how a test with episodes goes on after a failed run, and `table_follower` keeps
+- `series` decides how a test with episodes continues after a failed run, and `table_follower` keeps
   its table up to date meanwhile.
 - `smoke` performs each operation once, without faults.
 - `node_main` and `guest_main` are the entry points of a live node and of a guest. They build the

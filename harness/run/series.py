@@ -1,4 +1,4 @@
-"""Decide how a test with episodes goes on after a failure: with which visits, and which waits.
+"""Decide how a test with episodes continues after a failure: with which visits, and which waits.
 
 A run ends after its first failed visit, so that its history has one problem, and later faults can
 neither repair nor hide it. The test then continues with a new run on a fresh cluster.

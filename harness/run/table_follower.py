@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec import ValidationError, convert
 
 from weaklink.checker.interface import Verdict, ViolationAlarm
-from weaklink.harness.check.episode_verdicts import judge_visit, list_missing_failovers
+from weaklink.harness.check.episode_verdicts import make_visit_row, list_missing_failovers
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.episode_table import (
@@ -94,7 +94,7 @@ class TableFollower:
         if header.number <= header.total and header.name in self._names:
             unfinished = self._names[self._names.index(header.name) :]
         progress = EpisodeTable(
-            tuple(judge_visit(self._plan, visit) for visit in passed),
+            tuple(make_visit_row(self._plan, visit) for visit in passed),
             (*list_missing_failovers(self._plan, passed), *self._alarms),
         )
         self._publish(merge_tables([self._earlier, progress], unfinished))

@@ -1,4 +1,4 @@
-"""Each visit is checked as it ends, and a test goes on after a failure on a fresh cluster."""
+"""Each visit is checked as it ends, and a test continues after a failure on a fresh cluster."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.nemesis.recorded.episodes import find_episodes
 
-# An isolated leader of this Raft goes on answering reads. Its invariants would notice that first.
+# An isolated leader of this Raft continues answering reads. Its invariants would notice that first.
 STALE_LEADER = {
     "system": {"name": "raft", "bug": "reads-without-round"},
     "workload": {"name": "register", "keys": 1, "readers": {"node": "leader", "threads": 6}},
