@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec import ValidationError, convert
 
 from weaklink.checker.interface import Verdict, ViolationAlarm
-from weaklink.harness.check.episode_verdicts import make_visit_row, list_missing_failovers
+from weaklink.harness.check.episode_verdicts import list_missing_failovers, make_visit_row
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.episode_table import (
