@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from typing import Any
 
 from weaklink.harness.analysis.ledger import get_ledger
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.clients.served import Outcome
+from weaklink.harness.history.formatting import format_error_line
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 
@@ -82,9 +82,3 @@ def _describe_if_all_failed(ops: Sequence[Op]) -> str:
         return ""
     errors = Counter(format_error_line(op.error) for op in ops).most_common(2)
     return "; ".join(f"{count} with {error}" for error, count in errors)
-
-
-def format_error_line(error: Any) -> str:
-    """Format an operation's error, a tag or a list of a tag and details, as one line."""
-    text = ": ".join(map(str, error)) if isinstance(error, (list, tuple)) else str(error)
-    return " ".join(text.split())

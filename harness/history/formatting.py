@@ -387,13 +387,21 @@ def format_unquoted(item: Any, max_width: int = 28) -> str:
     return text if len(text) <= max_width else "..." + text[3 - max_width :]
 
 
-def format_op_error(item: Any, max_width: int) -> str:
-    """Format an operation's error for display, cutting its end to fit `max_width`."""
-    return (
-        truncate_end(sanitize_line(item), max_width)
-        if isinstance(item, str)
-        else format_value(item, max_width)
-    )
+def format_error_line(error: Any) -> str:
+    """Format an operation's error, a tag or a list of a tag and details, as one line."""
+    text = ": ".join(map(str, error)) if isinstance(error, (list, tuple)) else str(error)
+    return " ".join(text.split())
+
+
+def format_op_error(error: Any, max_width: int) -> str:
+    """Format an operation's error for display, cutting its end to fit `max_width`.
+
+    >>> format_op_error(["status-409", "not the leader"], 20)
+    'status-409: not t...'
+    """
+    if isinstance(error, (str, list, tuple)):
+        return truncate_end(sanitize_line(format_error_line(error)), max_width)
+    return format_value(error, max_width)
 
 
 def format_zxid(zxid: int | None) -> str:

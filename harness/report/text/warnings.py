@@ -9,11 +9,10 @@ from contextlib import contextmanager
 
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.harness.analysis.ledger import get_ledger
-from weaklink.harness.analysis.uniform_failures import format_error_line
 from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.history.formatting import READ_OPS
+from weaklink.harness.history.formatting import READ_OPS, format_error_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK
