@@ -58,6 +58,8 @@ def find_fatal_error(context: Mapping[str, Any]) -> BaseException | None:
     is_library_task = "future" in context and bool(frames) and all(map(is_in_library, frames))
     # uvloop raises this for a write that asyncio would ignore.
     is_closed = isinstance(error, RuntimeError) and "the handler is closed" in str(error)
+    if is_closed and "transport" in context:
+        return None  # Its TLS layer has written to a lost connection, whose reader gets an error.
     if not (is_library_task and (is_closed or isinstance(error, ConnectionError))):
         return error
     task = f"{frames[0].f_globals.get('__name__')}.{frames[0].f_code.co_qualname}"

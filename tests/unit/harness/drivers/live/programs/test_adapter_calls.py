@@ -75,3 +75,19 @@ def test_only_a_library_may_abandon_a_task(path: str, is_ignored: bool) -> None:
     coroutine = SimpleNamespace(cr_code=have_bug.__code__.replace(co_filename=path))
     task = SimpleNamespace(get_coro=lambda: coroutine)
     assert (find_fatal_error({"message": "destroyed", "task": task}) is None) == is_ignored
+
+
+@pytest.mark.parametrize(
+    ("problem", "is_ignored"),
+    [
+        ("unable to perform operation on <TCPTransport>; the handler is closed", True),
+        ("bug", False),
+    ],
+)
+def test_tls_may_write_to_a_lost_connection(problem: str, is_ignored: bool) -> None:
+    context = {
+        "message": "Fatal error on SSL protocol",
+        "exception": RuntimeError(problem),
+        "transport": object(),
+    }
+    assert (find_fatal_error(context) is None) == is_ignored
