@@ -57,7 +57,7 @@ _OUTAGE_REMEDY = (
     f"{_NO_FAILOVER} in the plan. To make a long outage a failure, set `max_outage` in `limits`."
 )
 FAILOVER_REMEDY = (
-    "They were a majority, so look in their logs for why they did not take over. If the system is "
+    "They were a majority, so look in their logs for why they served nothing. If the system is "
     f"not meant to fail over, set {_NO_FAILOVER} in the plan. To make a long outage a failure, "
     "set `max_outage` in `limits`."
 )

@@ -21,7 +21,7 @@ from weaklink.checker.proof.symptoms import (
     is_missing_failover,
 )
 from weaklink.checker.run.coverage import FAILOVER_REMEDY
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.history.history import History
@@ -162,7 +162,11 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
         cells[Promise.FAILOVER] = failover
 
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
-    remarks = (outcome.missed_effect, "" if is_applied else "a fault was not applied")
+    remarks = (
+        outcome.missed_effect,
+        "" if is_applied else "a fault was not applied",
+        _describe_short_wait(plan, outcome),
+    )
     return EpisodeRow(
         name,
         cells,
@@ -171,6 +175,13 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
         tuple(filter(None, remarks)),
         is_applied,
     )
+
+
+def _describe_short_wait(plan: Plan, outcome: EpisodeEnd) -> str:
+    """Return the remark for a visit that got less time to recover than the first, or ""."""
+    failure = outcome.expired_failure
+    wait = failure and plan.short_waits.find_wait(failure)
+    return f"waited only {format_duration(wait)} for a known failure" if wait else ""
 
 
 def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:

@@ -75,7 +75,9 @@ class LiveTable:
             for row in table.rows:
                 if row.name not in self._printed_rows:
                     self._print_row(row, "some visits did not run")
-            if not_run := list_episodes_not_run(table):
+            # A run that ends in an error has no table, although it has printed rows.
+            without_row = list_episodes_not_run(table)
+            if not_run := [name for name in without_row if name not in self._printed_rows]:
                 self._print(f"  not run: {sanitize_line(', '.join(not_run))}")
         self._print("")
 

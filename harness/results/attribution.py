@@ -302,7 +302,7 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         )
     if any(map(is_missing_failover, outcome.findings)):
         return FailureAttribution(
-            SYSTEM, "A majority of the nodes did not take over. Look for the reason in their logs."
+            SYSTEM, "A majority of the nodes served no update. Look for the reason in their logs."
         )
     if check_name == "coverage":
         return FailureAttribution(

@@ -24,16 +24,16 @@ def explain_losses(history: History, losses: Sequence[KeyLoss]) -> Anomaly:
     """Return one anomaly for all lost writes. Its proof is that of the earliest."""
     loss = min(losses, key=lambda loss: loss.updates[0].op_id)
     count = sum(len(loss.updates) for loss in losses)
-    subject = f"{pluralize(count, 'acknowledged write')} {'is' if count == 1 else 'are'}"
-    summary = f"{subject} gone from every node"
+    # A node may pass a read on to another, so the reads do not show what each one has stored.
+    summary = f"{pluralize(count, 'acknowledged write')} cannot be read through any node"
     answers = ", ".join(
-        f"{get_call(history, read.op_id).invoke.node} returned {format_value(read.result)}"
+        f"{format_value(read.result)} through {get_call(history, read.op_id).invoke.node}"
         for read in loss.witnesses
     )
     example = "" if count == 1 else "for the first of them, "
     violation = _build_proof(history, loss).build(
         FindingCode.LOST_WRITE.rule.reword(headline=f"{summary} (lost write)"),
-        f"{summary}: {example}{answers} after the system had come to rest",
+        f"{summary}: {example}reads returned {answers} once the system was at rest",
         lost_write=get_call(history, loss.updates[0].op_id),
         similar_ops=[history.op_index(op.op_id) for op in loss.witnesses[1:MAX_SHOWN_WITNESSES]],
         fields={"count": count, "keys": len(losses)},

@@ -52,6 +52,8 @@ def test_second_failure_to_recover_gets_a_short_wait_and_is_a_repetition() -> No
     assert measure_last_visit(second) < 10 * SECOND
     (finding,) = result.episode_table.findings
     assert (finding.symptom, finding.episodes) == (NO_RECOVERY, ("crash", "again"))
+    remarks = [row.remarks for row in result.episode_table.rows]
+    assert remarks == [(), ("waited only 2 s for a known failure",)]
 
 
 def test_known_failure_ends_its_episode_at_the_first_visit_that_repeats_it() -> None:

@@ -123,7 +123,7 @@ def test_loss_is_one_symptom_and_keeps_the_signature_of_its_conflict(model: Any)
 
     assert [finding.code for finding in result.findings] == ["lost-write", "real-time-conflict"]
     assert list_symptoms(result) == ["lost writes"]
-    assert result.summary.startswith("8 acknowledged writes are gone from every node")
+    assert result.summary.startswith("8 acknowledged writes cannot be read through any node")
     (anomaly,) = result.anomalies
     assert anomaly.finding == result.findings[0]
     assert [edge.kind for edge in anomaly.proof.cycle] == ["rt", "rw"]
