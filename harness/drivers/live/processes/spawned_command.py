@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import subprocess
 from collections.abc import Sequence
 from typing import IO, Any
@@ -41,7 +42,11 @@ class SpawnedCommand:
             return None
         reader = asyncio.StreamReader(limit)
         protocol = asyncio.StreamReaderProtocol(reader)
-        transport, _ = await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, pipe)
+        # uvloop closes the descriptor itself. A file that owned it would close it again later,
+        # when its number belongs to something else.
+        with pipe:
+            file = os.fdopen(os.dup(pipe.fileno()), "rb", 0, closefd=False)
+        transport, _ = await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, file)
         self._transports.append(transport)
         return reader
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import signal
 from pathlib import Path
 from subprocess import PIPE
@@ -44,3 +46,12 @@ def test_a_killed_command_reports_the_signal() -> None:
         return await process.wait()
 
     assert uvloop.run(start_and_kill()) == -signal.SIGKILL
+
+
+def test_commands_leave_no_descriptor_open() -> None:
+    async def count_descriptors() -> int:
+        await capture("true")
+        return len(os.listdir("/dev/fd"))
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        assert runner.run(count_descriptors()) == runner.run(count_descriptors())
