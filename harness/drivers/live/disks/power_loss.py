@@ -168,16 +168,8 @@ def _tear_file(current: Path, synced: Path, fraction: float, *, keeps_order: boo
     `keeps_order` then cannot have new bytes before the old ones that the truncation removed.
     """
     size = current.stat().st_size
-    boundaries = []
-    changed_until = -1  # The end of the latest sector whose last byte has changed.
-    for offset, new, old in _iter_changes(current, synced):
-        for start in range(0, min(len(new), size - offset), SECTOR_BYTES):
-            end = start + SECTOR_BYTES
-            if changed_until == offset + start and new[start] != old[start]:
-                boundaries.append(offset + start)
-            if new[end - 1] != old[end - 1]:
-                changed_until = offset + end
     synced_size = synced.stat().st_size
+    boundaries = _list_split_boundaries(current, synced)
     if keeps_order and size != synced_size:
         boundaries = [boundary for boundary in boundaries if boundary >= synced_size]
     if not boundaries:
@@ -191,6 +183,32 @@ def _tear_file(current: Path, synced: Path, fraction: float, *, keeps_order: boo
             file.seek(offset)
             file.write(new[: boundary - offset])
     return True
+
+
+def _list_split_boundaries(current: Path, synced: Path) -> list[int]:
+    """Return the offsets of the sector boundaries that an unsynced write has crossed.
+
+    Within the synced data, the bytes on both sides must have changed. Beyond it, the two sectors
+    suffice, because a binary record has many zeros, which look like space that was never written.
+    """
+    size = current.stat().st_size
+    synced_size = synced.stat().st_size
+    boundaries = []
+    byte_changed_until = -1  # The end of the latest sector whose last byte has changed.
+    sector_changed_until = -1
+    for offset, new, old in _iter_changes(current, synced):
+        for start in range(0, min(len(new), size - offset), SECTOR_BYTES):
+            end = start + SECTOR_BYTES
+            if new[start:end] == old[start:end]:
+                continue
+            boundary = offset + start
+            splits_append = boundary > synced_size and sector_changed_until == boundary
+            if splits_append or (byte_changed_until == boundary and new[start] != old[start]):
+                boundaries.append(boundary)
+            sector_changed_until = offset + end
+            if new[end - 1] != old[end - 1]:
+                byte_changed_until = offset + end
+    return boundaries
 
 
 def _skip_pages(current: Path, synced: Path, rng: Random) -> bool:

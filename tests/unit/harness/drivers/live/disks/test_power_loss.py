@@ -148,6 +148,14 @@ def test_ordered_tear_can_split_an_overwrite(tmp_path: Path) -> None:
     assert (tmp_path / "synced/page").read_bytes() == b"b" * 512 + b"a" * 512
 
 
+@pytest.mark.parametrize("preallocated", [0, 4096])
+def test_append_of_records_with_many_zeros_is_torn(tmp_path: Path, preallocated: int) -> None:
+    record = (7).to_bytes(64, "little")
+    current = record * 12 + bytes(preallocated)
+    survived, _ = tear(tmp_path, record * 3, current, 0.9)
+    assert survived == current[:512]
+
+
 def tear(directory: Path, synced: bytes, current: bytes, fraction: float) -> tuple[bytes, bool]:
     """Return what survives of a file, and whether its pages were reordered."""
     for name, data in (("synced", synced), ("current", current)):
