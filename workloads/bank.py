@@ -223,6 +223,7 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
         final_generator=retry_final_reads([invoke("read", node=node) for node in nodes]),
         checkpoint_reads=lambda: read_through_each_node([invoke("read")], nodes),
         judges_checkpoints=True,
+        full_read="read",
         checkers={"bank": BankChecker(accounts=(), negative=True), **strict},
         emulation_checkers={"bank": BankChecker(0, accounts, negative=True), **strict},
         wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),

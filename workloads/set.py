@@ -199,5 +199,6 @@ def build_set_workload(
         ),
         checkpoint_reads=lambda: catch_up.make_checkpoint(reads),
         judges_checkpoints=True,
+        full_read="elements",
         checkers=checkers,
     )

@@ -7,7 +7,7 @@ a run rests on these checks alone, because its whole history is checked again at
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from operator import attrgetter
 
@@ -28,7 +28,7 @@ from weaklink.checker.proof.symptoms import classify_finding
 from weaklink.checker.run.node_reports import add_node_report_checkers
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import INVOKE, Op, ProcessId
 from weaklink.harness.history.values import value_key
 
 # An optional check waits until this fraction of the events that it would read is new. All checks
@@ -58,6 +58,8 @@ class PrefixChecker:
         for_any_prefix: The names of those that need no checkpoint.
         time_limit: The CPU time of one check. A checker that needs more is not asked again.
         checks_reports: Whether to check the nodes' logs, assertions and claims to lead as well.
+        full_read: The operation that reads all data, if any. A check omits those that two
+            checkpoints have passed, which can only make it more lenient.
     """
 
     def __init__(
@@ -67,11 +69,13 @@ class PrefixChecker:
         time_limit: Nanos,
         *,
         checks_reports: bool,
+        full_read: str = "",
     ) -> None:
         self._checkers = checkers
         self._for_any_prefix = for_any_prefix
         self._time_limit = time_limit
         self._checks_reports = checks_reports
+        self._full_read = full_read
         self._has_independent_keys = all(map(_checks_each_key, checkers.values()))
         self._abandoned: set[str] = set()
         self._ops: list[Op] = []
@@ -79,6 +83,9 @@ class PrefixChecker:
         self._ops_by_key: dict[Hashable, list[Op]] = {}
         self._changed_keys: set[Hashable] = set()
         self._observations: list[Op] = []
+        self._old_ops: list[Op] = []  # The first `_old_count` events, without the full reads.
+        self._old_count = 0
+        self._checkpoint_count = 0  # The number of events at the last checkpoint that passed.
 
     def extend(self, ops: Iterable[Op]) -> None:
         """Append events to the history."""
@@ -111,7 +118,17 @@ class PrefixChecker:
             for name, checker in add_node_report_checkers({}, reports).items():
                 if self._decide(name, checker, reports) is Verdict.INVALID:
                     return self._explain(name, checker)
-        return PrefixVerdict(worst_verdict(verdicts))
+        verdict = worst_verdict(verdicts)
+        if self._full_read and request.is_at_checkpoint and verdict is Verdict.VALID:
+            self._retire_reads()
+        return PrefixVerdict(verdict)
+
+    def _retire_reads(self) -> None:
+        """Omit the full reads before the previous checkpoint from all later checks."""
+        retired = self._ops[self._old_count : self._checkpoint_count]
+        self._old_ops += _omit_calls(retired, self._full_read)
+        self._old_count = self._checkpoint_count
+        self._checkpoint_count = len(self._ops)
 
     def _count_events_to_read(self) -> int:
         if not self._has_independent_keys:
@@ -121,7 +138,7 @@ class PrefixChecker:
     def _select_events(self) -> list[Op]:
         """Return the events whose verdict may have changed since the last check."""
         if not self._has_independent_keys:
-            return self._ops
+            return self._old_ops + self._ops[self._old_count :]
         changed = [op for key in self._changed_keys for op in self._ops_by_key[key]]
         return sorted(changed, key=attrgetter("index"))
 
@@ -156,6 +173,20 @@ class PrefixChecker:
                 if Detail.COUNTEREXAMPLE not in result.omitted:
                     return result if result.verdict is Verdict.INVALID else None
         return None
+
+
+def _omit_calls(ops: Sequence[Op], operation: str) -> list[Op]:
+    """Return `ops` without the calls of `operation` that begin and end among them."""
+    invocations: dict[ProcessId, Op] = {}
+    omitted: set[int] = set()
+    for op in ops:
+        if not op.is_client or op.f != operation:
+            continue
+        if op.type == INVOKE:
+            invocations[op.process] = op
+        elif invocation := invocations.pop(op.process, None):
+            omitted.update((invocation.index, op.index))
+    return [op for op in ops if op.index not in omitted]
 
 
 def _checks_each_key(checker: Checker) -> bool:

@@ -198,5 +198,6 @@ def build_online_checks(built: BuiltPlan) -> OnlineChecks | None:
         for_any_prefix,
         MAX_CHECK_WAIT if is_inline else DEFAULT_TIME_LIMIT,
         checks_reports=plan.stops_after_failed_visit,
+        full_read=workload.full_read,
     )
     return InlineChecks(checker, interval) if is_inline else ForkedChecks(checker, interval)

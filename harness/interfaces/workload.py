@@ -100,6 +100,8 @@ class Workload(Struct, frozen=True):
             earlier writes through each node before later faults can repair them.
         judges_checkpoints: Whether the checkers are sound for a history that ends with those reads.
             They and the final reads must then wait for whatever may lag.
+        full_read: The operation that reads all data, if the checkers are also sound for a history
+            that lacks some of these. The checks during a run then omit the old ones.
         value_size: The bytes that clients add to each value of a `write` or `cas`; see
             `harness.clients.padding`.
         rounds: For `same-state`, what sends requests and compares dumps around each episode.
@@ -130,6 +132,7 @@ class Workload(Struct, frozen=True):
     value_size: int = 0
     checkpoint_reads: Callable[[], Any] | None = None  # harness.generator.GeneratorLike
     judges_checkpoints: bool = False
+    full_read: str = ""
     valueless_variant: Workload | None = None
     rounds: Any = None  # workloads.same_state.rounds.StateRounds or None
 

@@ -20,6 +20,8 @@ from weaklink import MODELS, CasRegisterModel, KvModel, LinearizabilityChecker, 
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.interface import CheckResult, Verdict
 from weaklink.checker.proof.symptoms import STALE_READ
+from weaklink.checker.properties.fresh_reads import FreshReadsChecker
+from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.checker.run.prefixes import CheckRequest, PrefixChecker
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build.online_checks import ForkedChecks, InlineChecks
@@ -197,3 +199,38 @@ def test_multi_key_operations_are_checked_together_online() -> None:
             build_history(write, ok_op(2, 3, 1, "read", seen, key="y")), MODELS["multi-register"]()
         )
         assert (monitor.alarm is None) == is_valid
+
+
+def check_set_visits(checkers: dict[str, Any], last_read: list[int]) -> list[Verdict]:
+    """Check eight visits. Each adds an element and reads the set, and the last has `last_read`."""
+    rows = []
+    for visit in range(8):
+        elements = list(range(visit + 1)) if visit < 7 else last_read
+        rows += ok_op(10 * visit, 10 * visit + 1, 0, "add", visit, key=1)
+        rows += ok_op(10 * visit + 2, 10 * visit + 3, 1, "elements", elements, key=1)
+    ops = build_history(rows).ops
+    checker = PrefixChecker(checkers, [], 60 * SECOND, checks_reports=False, full_read="elements")
+    verdicts = []
+    for start in range(0, len(ops), 4):
+        checker.extend(ops[start : start + 4])
+        verdicts.append(checker.check(AT_CHECKPOINT).verdict)
+    return verdicts
+
+
+@pytest.mark.parametrize(
+    ("last_read", "verdict"),
+    [(list(range(8)), Verdict.VALID), (list(range(1, 8)), Verdict.INVALID)],
+)
+def test_checks_without_old_reads_still_demand_old_writes(
+    last_read: list[int], verdict: Verdict
+) -> None:
+    checkers = {"lost-writes": LostWritesChecker(), "fresh-reads": FreshReadsChecker()}
+    assert check_set_visits(checkers, last_read) == [Verdict.VALID] * 7 + [verdict]
+
+
+def test_each_full_read_is_checked_only_twice() -> None:
+    counting = CountingChecker()
+    check_set_visits({"counting": counting}, [])
+    add_events = 2 * sum(range(1, 9))
+    read_events = 2 * (1 + 2 * 7)
+    assert counting.event_count == add_events + read_events
