@@ -103,14 +103,16 @@ def _list_core_episodes(system: System, targets: Sequence[TargetName]) -> Iterat
     yield StandardEpisode("isolate-briefly", steps, (latency,), min_nodes=2)
     # It wakes up with requests waiting, just after it was replaced.
     yield StandardEpisode("pause", (_fault("pause", "300ms"),))
-    # It is late but not replaced, so it gets requests and their retries. Then it is replaced, and
-    # hears of that while its own messages are still on their way.
-    hesitation = _fault("pause", "300ms", failovers=0.7, label="hesitation", **first)
+    # It is late but not replaced, so it gets requests and their retries.
+    hesitation = _fault("pause", "300ms", failovers=0.7, **first)
+    yield StandardEpisode("late-leader", (hesitation,), min_replicas=2, resembles=("pause",))
+    # It is replaced, and hears of that while its own messages are still on their way.
     slow_speech = _fault(
-        "slow", "300ms", failovers=2.8, delay_failovers=1.5, direction="outbound", **lag
+        "slow", "2s", failovers=2.5, delay_failovers=1.5, direction="outbound", **first, **lag
     )
-    steps = (hesitation, _heal("hesitation", duration="50ms"), slow_speech)
-    yield StandardEpisode("late-leader", steps, min_replicas=2, resembles=("pause", "slow-replica"))
+    yield StandardEpisode(
+        "unheard-leader", (slow_speech,), min_replicas=2, resembles=("slow-replica",)
+    )
     # Replies come too late, so that requests are repeated although they took effect.
     slow_inbound = _fault("slow", _format(timeout), direction="inbound", **lag)
     yield StandardEpisode("slow-replica", (slow_inbound,), min_nodes=2)
@@ -131,7 +133,7 @@ def _list_core_episodes(system: System, targets: Sequence[TargetName]) -> Iterat
         _fault("kill", "0s", targets=SOME_OTHERS),
         _fault("kill", "0s", targets=OTHERS),
         _fault("kill", "0s", label="candidate"),
-        _heal("stale", "candidate", duration="100ms", failovers=0.25),
+        _heal("stale", "candidate", duration="100ms", failovers=0.1),
     )
     yield StandardEpisode(
         "stale-restart", steps, min_replicas=3, resembles=("stale-candidate", "crash-all")

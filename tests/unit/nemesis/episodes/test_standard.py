@@ -69,6 +69,7 @@ def test_program_that_declares_nothing_gets_a_power_failure_of_all_nodes() -> No
         "no-faults",
         "isolate-briefly",
         "late-leader",
+        "unheard-leader",
         "stale-restart",
         "failed-write",
         "failed-sync",
