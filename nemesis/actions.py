@@ -49,6 +49,8 @@ MAINTENANCE = "maintenance"  # Its key is the name of the task.
 CLUSTER_OPERATIONS = frozenset({REMOVE_NODE, ADD_NODE, PREPARE_JOIN, TRANSFER, MAINTENANCE})
 
 KILL_POINT = "kill point"  # A send or a file change, at which the simulator prefers to kill.
+STAYS_DOWN = "stays_down"  # In the request for a kill: the node is never restarted.
+WITHOUT_FILES = "without files"  # In the evidence of a power failure: the node had stored nothing.
 
 
 DirectedLink = tuple[NodeId, NodeId]  # (source, target); either may be CLIENTS.

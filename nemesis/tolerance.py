@@ -5,7 +5,13 @@ from __future__ import annotations
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.nemesis.catalog import PROGRAM_FAULTS, DataEffect, NodeEffect, list_fault_names
+from weaklink.nemesis.catalog import (
+    PROGRAM_FAULTS,
+    DataEffect,
+    HostNeed,
+    NodeEffect,
+    list_fault_names,
+)
 
 # The faults that stop a program, and then remove it.
 STOPPED_NODE_REMOVALS = list_fault_names(
@@ -19,6 +25,22 @@ STOPPED_NODE_CANNOT_LEAVE = (
     "`replace` and `wipe` stop a node before they remove it, but the request to leave goes to "
     "that node. Send `membership.leave` to another member, or use the fault `membership`."
 )
+
+# The faults after which a node continues from what it has stored.
+RESTARTS_WITH_DATA = list_fault_names(
+    lambda fault: (
+        fault.node_effect in (NodeEffect.DOWN, NodeEffect.RESTARTED)
+        and fault.data_effect not in (DataEffect.ERASES, DataEffect.ERASES_SILENTLY)
+    )
+)
+# The faults that test what a program stores.
+DURABILITY_FAULTS = list_fault_names(
+    lambda fault: (
+        fault.name in PROGRAM_FAULTS
+        and (fault.name in RESTARTS_WITH_DATA or HostNeed.FUSE in fault.needs)
+    )
+)
+NOT_DURABLE = "The system promises no durability."
 
 
 class FaultLimit(Struct, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.clients.served import (
     Outcome,
@@ -14,6 +15,7 @@ from weaklink.harness.clients.served import (
     identify_error,
     is_local,
 )
+from weaklink.harness.generator.transforms import map_ops
 from weaklink.harness.history.history import History
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
@@ -29,7 +31,7 @@ from weaklink.harness.interfaces.service_check import (
 )
 from weaklink.nemesis.actions import ADD_NODE, REMOVE_NODE
 from weaklink.nemesis.catalog import NodeEffect, find_recorded_type
-from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes
+from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes, find_stopped_nodes
 
 
 class WorkloadWatcher:
@@ -125,6 +127,19 @@ class WorkloadWatcher:
     def find_exempt_nodes(self) -> set[NodeId]:
         """Return the nodes that need not serve, because they are removed or damaged."""
         return find_exempt_nodes(History(self._cluster_changes))
+
+    def avoid_stopped_nodes(self, reads: gen.Generator) -> gen.Generator:
+        """Return `reads`, with those for a node that does not return sent to one that runs."""
+        stopped = find_stopped_nodes(History(self._cluster_changes))
+        survivors = [node for node in self._report.homes if node not in stopped]
+        if not (stopped and survivors):
+            return reads
+
+        def redirect(op: Op) -> Op:
+            is_futile = op.is_client and op.type == INVOKE and self._report.find_node(op) in stopped
+            return replace(op, node=survivors[0]) if is_futile else op
+
+        return map_ops(redirect, reads)
 
     def find_failure(self) -> ServiceFailure | None:
         """Return the failure of an operation that has not succeeded again, if there is one."""

@@ -544,7 +544,10 @@ class _ControllerSession:
         if not kind:
             return False
 
-        has_files = self._simulator.shim_path and any(Path(process.host.node_dir).glob("data/*"))
+        has_files = self._simulator.shim_path and any(
+            not path.is_symlink() and path.name != "__pycache__"  # These come from `files`.
+            for path in Path(process.host.node_dir).glob("data/*")
+        )
         if not has_files or isinstance(process, NativeServer):
             kind = KILL_AFTER_SEND
         event = kind, 1 + choose(f"point {process.name}", KILL_POINT_RANGE)

@@ -23,6 +23,7 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.values import to_json_data, values_equal
 from weaklink.harness.interfaces.state_machine import group_replicas
 from weaklink.nemesis.actions import REMOVE_NODE
+from weaklink.nemesis.recorded.absent_nodes import find_stopped_nodes
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 
 ABSENT = object()
@@ -104,14 +105,14 @@ class ConvergenceChecker:
                 FindingCode.REPLICA_BEHIND.finding(message, nodes=list(all_lagging)), data
             )
 
-        damaged = DamagedNodes(history).list_at()
-        all_reported = bool(self._nodes) and set(self._nodes) <= {*states, *damaged}
+        excused = DamagedNodes(history).list_at() | find_stopped_nodes(history)
+        all_reported = bool(self._nodes) and set(self._nodes) <= {*states, *excused}
         if len(states) < 2 and not all_reported:
             reporters = "no node" if not states else f"only {next(iter(states))}"
             message = f"{reporters} reported its final state"
             return CheckResult.unknown(FindingCode.REPLICA_STATE_MISSING.finding(message), data)
         if unreported := sorted(
-            {*_responding_nodes(history), *self._nodes} - set(history.node_states) - damaged
+            {*_responding_nodes(history), *self._nodes} - set(history.node_states) - excused
         ):
             message = f"no final state was reported by {', '.join(unreported)}"
             return CheckResult.unknown(

@@ -16,7 +16,7 @@ from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.base.text import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.nemesis import catalog
-from weaklink.nemesis.actions import resolve_count
+from weaklink.nemesis.actions import WITHOUT_FILES, resolve_count
 from weaklink.nemesis.catalog import DataEffect, NodeEffect, find_fault_kind
 from weaklink.nemesis.recorded.intervals import (
     FaultInterval,
@@ -32,6 +32,10 @@ INSTALLED = "installed"
 _STOPPING_EFFECTS = (NodeEffect.PAUSED, NodeEffect.DOWN, NodeEffect.RESTARTED, NodeEffect.UNKNOWN)
 _UNSYNCED_REMEDY = (
     "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
+)
+_NO_FILES_REMEDY = (
+    "If the system stores its files elsewhere, give it `{data}`. If it promises no durability, "
+    "test it with `nemesis: standard`, and `durable: false` under `system`."
 )
 _BYPASS_REMEDY = (
     "Give the program its peers' addresses only through placeholders, and let it advertise "
@@ -276,8 +280,14 @@ def _check_package(
             message = f"{name} was never healed, so there is no evidence that it had an effect"
             return FindingCode.FAULT_NOT_HEALED.finding(message, fault=start.type.name)
         applied = counts["installed"]
-        message = f"{name} was applied {_format_times(applied)} but {evidence.if_missing}"
+        problem = evidence.if_missing
         remedy = _UNSYNCED_REMEDY if start.type.data_effect is DataEffect.LOSES_UNSYNCED else ""
+        if counts["lost"]:
+            problem = "tore no record: the unsynced data was lost whole"
+        elif counts[WITHOUT_FILES]:
+            problem = "found no file: the nodes had stored nothing in their data directories"
+            remedy = _NO_FILES_REMEDY
+        message = f"{name} was applied {_format_times(applied)} but {problem}"
         return FindingCode.FAULT_WITHOUT_EFFECT.finding(
             message, remedy=remedy, fault=start.type.name, applied=applied
         )

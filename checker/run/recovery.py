@@ -11,6 +11,7 @@ from itertools import takewhile
 from typing import Any
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import Violation
@@ -37,7 +38,11 @@ from weaklink.harness.interfaces.service_check import (
     ServiceFailure,
     ServiceSymptom,
 )
-from weaklink.nemesis.recorded.absent_nodes import find_exempt_nodes, find_last_member_change
+from weaklink.nemesis.recorded.absent_nodes import (
+    find_exempt_nodes,
+    find_last_member_change,
+    find_stopped_nodes,
+)
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes
 from weaklink.nemesis.recorded.episodes import find_episodes
 from weaklink.nemesis.recorded.intervals import FaultInterval, find_fault_intervals, nemesis_events
@@ -71,7 +76,8 @@ class RecoveryVerdict:
         self._allow_late_recovery = allow_late_recovery
         self._ledger = get_ledger(history)
         self._report = self._ledger.report
-        self._faults = find_fault_intervals(history)
+        self._stopped_nodes = find_stopped_nodes(history)
+        self._faults = _end_final_kills(history, self._stopped_nodes)
         last_change = find_last_member_change(history)  # A heal that fails is repeated.
         self._faults_end = max([last_change, *(fault.end for fault in self._faults)])
         # The limit counts from when the last message or sync that a fault had delayed was due.
@@ -178,6 +184,13 @@ class RecoveryVerdict:
         """Return why a failure may not be the system's fault, and the remedy."""
         if failure.detail:
             return failure.detail, "If the lock expires, set the workload's `lease`."
+        if self._stopped_nodes:
+            names = ", ".join(sorted(self._stopped_nodes))
+            return (
+                f"the system may need {names}, which crashed and did not return",
+                f"If it should work without {names}, this is a bug. Otherwise, set "
+                "`excluded_episodes: {crash: REASON}`.",
+            )
         if (
             self._healed_at > self._faults_end
             and request.start < self._healed_at + MIN_RECOVERY_TIME
@@ -545,6 +558,21 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
             f"{subject} was still refused at {time} ({response}), so fewer nodes serve than before"
         )
     return f"{subject} still failed at {time} ({response})"
+
+
+def _end_final_kills(history: History, stopped_nodes: set[str]) -> list[FaultInterval]:
+    """Return a history's faults. A kill of `stopped_nodes` ends with the others of its episode."""
+    faults = find_fault_intervals(history)
+    episodes = find_episodes(history) if stopped_nodes else []
+    if not episodes or episodes[-1].outcome is None:
+        return faults
+    healed_at = episodes[-1].outcome.healed_at
+    return [
+        replace(fault, end=healed_at, ended=True)
+        if not fault.ended and stopped_nodes.intersection(fault.nodes)
+        else fault
+        for fault in faults
+    ]
 
 
 def find_unhealed_fault(faults: Sequence[FaultInterval], data: dict[str, Any]) -> Gap | None:

@@ -37,6 +37,8 @@ class NoteCode(StrEnum):
     FULL_NODE_EXITED = "full-node-exited"
     IO_ERROR_EXIT = "io-error-exit"
     DIRECTORY_CHANGES_UNDONE = "directory-changes-undone"
+    NO_STORED_FILES = "no-stored-files"
+    FILES_OUTSIDE_DATA = "files-outside-data"
     DAMAGED_NODE_EXITED = "damaged-node-exited"
     ABSENT_NODE_EXITED = "absent-node-exited"
     NO_NETWORK_ISOLATION = "no-network-isolation"

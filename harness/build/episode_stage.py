@@ -186,8 +186,8 @@ class EpisodeStage:
             yield record_struct(EPISODE_END_F, outcome)
             if self._built.workload.rounds and self._built.workload.rounds.is_blocked:
                 return
-            if outcome.leaves_damage:
-                return  # Later faults could repair the damage.
+            if outcome.leaves_damage or visit.is_final:
+                return  # Later faults could repair the damage, or would find a node missing.
             if outcome.failover is FailoverOutcome.UNSERVED and plan.stops_after_failed_visit:
                 return  # A replica may be broken for good, which later visits would only repeat.
             if outcome.skipped_faults and self._lacks_role(visit):
@@ -198,7 +198,7 @@ class EpisodeStage:
         index = count % len(visits)
         if not index or visits[index].name != visits[index - 1].name:
             return False
-        return self._pacer.is_redundant(visits[index])
+        return visits[index].is_final or self._pacer.is_redundant(visits[index])
 
     def _check_history(self, visit: EpisodeVisit) -> Script[bool]:
         """Have the history checked up to the end of a visit, and return whether it is valid.
@@ -252,6 +252,7 @@ class EpisodeStage:
             replicas = yield from self._compare_replicas()
             if replicas is not ReplicaOutcome.BEHIND and self._built.workload.checkpoint_reads:
                 reads = self._built.workload.checkpoint_reads()
+                reads = self._recovery.watcher.avoid_stopped_nodes(reads)
                 yield gen.clients(limit_pending(MAX_PENDING_READS, reads))
         return EpisodeEnd(
             nodes=result.nodes,

@@ -321,7 +321,7 @@ class GeneratorBuilder:
             reads = reads.update(self._runner.context, answer) if reads.wants_events else reads
         if self._report.rule is not RecoveryRule.NONE:
             yield self._mark(RunStage.FINAL_READS)
-        yield EventTap(reads, self._track_silent_nodes)
+        yield EventTap(self._watcher.avoid_stopped_nodes(reads), self._track_silent_nodes)
 
     def _track_silent_nodes(self, event: Op) -> None:
         if not (event.is_client and event.node) or event.type == INVOKE:

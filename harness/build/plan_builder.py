@@ -40,6 +40,7 @@ from weaklink.nemesis.faults.target import find_representative_nodes
 from weaklink.nemesis.schedule.chains import find_chain_errors
 from weaklink.nemesis.schedule.package import NemesisPackage
 from weaklink.nemesis.targets import RELATIVE_TARGETS
+from weaklink.nemesis.validation.durability import find_durability_errors
 from weaklink.nemesis.validation.limits import may_destroy_data
 from weaklink.nemesis.validation.support import check_fault
 from weaklink.nemesis.validation.targets import TargetScope
@@ -126,6 +127,7 @@ class PlanBuilder:
         self._errors += find_episode_errors(plan)
         if self.system is not None:
             self._errors += find_name_errors(plan, self.system)
+            self._errors += find_durability_errors(plan, self.system)
         self._build()
         if self.system is not None and plan.has_standard_test and not self._errors:
             self._expand_standard_test(self.system)

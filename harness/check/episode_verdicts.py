@@ -14,6 +14,7 @@ from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.symptoms import (
+    LOST_WRITES,
     NODE_CRASHED,
     Promise,
     Symptom,
@@ -25,7 +26,7 @@ from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.history.history import History
-from weaklink.harness.plan.schema import NO_FAULT, Plan
+from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec, Plan
 from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
 from weaklink.harness.results.episode_table import (
     Disturbance,
@@ -45,7 +46,7 @@ from weaklink.harness.results.outcomes import (
     primary_failures,
 )
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.nemesis.catalog import NodeEffect, get_fault_type
+from weaklink.nemesis.catalog import IO_ERROR, DataEffect, NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.episodes import (
     EpisodeEnd,
@@ -58,6 +59,10 @@ from weaklink.nemesis.recorded.episodes import (
 NO_FAILOVER = Symptom(Promise.FAILOVER, "no failover")
 MIN_SHOWN_RECOVERY = SECOND  # The service check cannot time a quicker recovery well.
 MAX_DETAIL_LINES = 12  # Enough for the end of a stack trace.
+_NOT_DURABLE_REMEDY = (
+    "If a node is meant to come back empty, because it keeps its state in memory, set "
+    "`durable: false` under `system`."
+)
 _OK = EpisodeCell(Verdict.VALID)
 _UNKNOWN = EpisodeCell(Verdict.UNKNOWN)
 _NONE_SEEN = EpisodeCell(Verdict.UNKNOWN, ("none",))
@@ -302,8 +307,21 @@ def _describe_violation(
         check,
         str(FailureSignature.from_finding(check, Verdict.INVALID, finding)),
         tuple(map(strip_control_chars, details[-MAX_DETAIL_LINES:])),
-        finding.remedy,
+        finding.remedy or _suggest_no_durability(plan, episode, symptom),
     )
+
+
+def _suggest_no_durability(plan: Plan, episode: str, symptom: Symptom) -> str:
+    """Return the remedy for a program that loses writes in a restart with intact disks, or ""."""
+    is_durable = "command" in plan.system.options and plan.system.options.get("durable", True)
+    if symptom != LOST_WRITES or not is_durable:
+        return ""
+    types = [get_fault_type(fault.name, fault.options) for fault in _list_faults(plan, episode)]
+    has_intact_disks = all(
+        each.data_effect is DataEffect.NONE and each is not IO_ERROR for each in types
+    )
+    has_restart = _find_disturbance(plan, episode) is Disturbance.CRASH
+    return _NOT_DURABLE_REMEDY if has_restart and has_intact_disks else ""
 
 
 def _is_drawn(plan: Plan) -> bool:
@@ -315,12 +333,14 @@ def _name_row(plan: Plan, visit: RecordedEpisode) -> str:
     return visit.header.scenario if _is_drawn(plan) else visit.header.name
 
 
+def _list_faults(plan: Plan, episode: str) -> list[ComponentSpec]:
+    faults = [fault for fault in plan.nemesis if fault.options.get("episode") == episode]
+    return [fault for fault in faults if fault.name != NO_FAULT]
+
+
 def _find_disturbance(plan: Plan, episode: str) -> Disturbance:
-    effects = {
-        get_fault_type(fault.name, fault.options).node_effect
-        for fault in plan.nemesis
-        if fault.options.get("episode") == episode and fault.name != NO_FAULT
-    }
+    faults = _list_faults(plan, episode)
+    effects = {get_fault_type(fault.name, fault.options).node_effect for fault in faults}
     if not effects:
         return Disturbance.NONE
     if effects.isdisjoint({NodeEffect.DOWN, NodeEffect.RESTARTED}):

@@ -1,7 +1,7 @@
 """Execute a test with episodes as a series of runs, each on a fresh cluster.
 
-A test that passes is one run. Otherwise one run, the main one, stands for the whole series: it has
-the table of all of them, and `latest` points to it.
+A test that passes is one run, unless it stops nodes for good. In a series, one run, the main one,
+stands for all: it has the table of all of them, and `latest` points to it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ from weaklink.harness.run.saved_report import save_test_result
 from weaklink.harness.run.series import (
     choose_main_run,
     list_episode_names,
+    list_later_episodes,
     plan_next_run,
+    plan_one_cluster,
     spread_episodes,
 )
 from weaklink.harness.run.table_follower import TableCallback, TableFollower
@@ -50,7 +52,7 @@ def run_test(
         runnable: The plan. Without episodes, it is run once.
         options: How to run it. `on_table` receives the table of the whole test, as it grows.
         execute: Performs one run.
-        fail_fast: Whether to end with the first run.
+        fail_fast: Whether to end with the first run that does not pass.
         jobs: Over how many clusters at once to spread the episodes.
     """
     if not as_plan(runnable).stops_after_failed_visit:
@@ -83,12 +85,17 @@ def _run_series(
     table = EpisodeTable()
     while runnable:
         plan = as_plan(runnable)
-        result = execute(runnable, _follow_run(plan, table, options))
+        part = plan_one_cluster(plan, built.system)
+        later = list_later_episodes(plan, built.system)
+        result = execute(
+            runnable if part is plan else part, _follow_run(part, table, later, options)
+        )
         table = merge_tables([table, result.episode_table], ())
-        rest = None if fail_fast else plan_next_run(plan, built.system, result, table)
+        must_stop = fail_fast and result.exit_code
+        rest = None if must_stop else plan_next_run(plan, built.system, result, table)
         runnable = rest if rest and rest.nemesis else None
 
-        unfinished = result.episode_table.unfinished
+        unfinished = tuple(dict.fromkeys((*result.episode_table.unfinished, *later)))
         if rest:
             unfinished = tuple(list_episode_names(rest))
         elif result.error:
@@ -102,12 +109,21 @@ def _run_series(
             options = replace(options, retention=Retention.HISTORIES, started=None)
 
 
-def _follow_run(plan: Plan, earlier: EpisodeTable, options: RunOptions) -> RunOptions:
-    """Return the options of one run, whose callbacks publish the table of the whole test."""
+def _follow_run(
+    plan: Plan, earlier: EpisodeTable, later: Sequence[str], options: RunOptions
+) -> RunOptions:
+    """Return the options of one run, whose callbacks publish the table of the whole test.
+
+    `later` are the episodes that have visits on later clusters, even if the run passes.
+    """
     options = replace(options, earlier_findings=earlier.findings, on_verdict=None)
-    publish = options.on_table
-    if publish is None:
+    on_test_table = options.on_table
+    if on_test_table is None:
         return options
+
+    def publish(table: EpisodeTable) -> None:
+        on_test_table(replace(table, unfinished=tuple(dict.fromkeys((*table.unfinished, *later)))))
+
     follower = TableFollower(plan, earlier, publish)
 
     def on_status(status: DriverStatus, ops: Sequence[Op]) -> None:
@@ -182,7 +198,12 @@ def _conclude(plan: Plan, results: Sequence[RunResult], duration_s: float) -> Ru
         for result in others
         if result.error
     ]
-    main = replace(main, episode_table=table, notes=(*main.notes, *errors))
+    # It may explain a finding of a later run.
+    missing_files = [
+        note for result in others for note in result.notes if note.code == NoteCode.NO_STORED_FILES
+    ]
+    notes = tuple(dict.fromkeys((*main.notes, *missing_files, *errors)))
+    main = replace(main, episode_table=table, notes=notes)
     if not main.error:
         main = save_test_result(main, others)
     return main

@@ -124,6 +124,8 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
         host_services: Services on the local machine that nodes use, such as "127.0.0.1:5432".
         cwd: The resolved path of a local directory in which the nodes run. They see a private
             version of it. If it is empty, each node runs in its own directory.
+        runs_in_data_directory: Whether a node without `cwd` runs in its data directory, so that
+            disk faults reach the files that it writes there.
         cwd_programs: The paths of the programs that nodes start in `cwd`. Unlike `requirements`,
             they may be built during the run.
         absolute_programs: The scripts and executables that a node's command names by an absolute
@@ -153,6 +155,7 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     share_localhost: bool = False
     host_services: tuple[str, ...] = ()
     cwd: str = ""
+    runs_in_data_directory: bool = False
     cwd_programs: tuple[str, ...] = ()
     absolute_programs: tuple[str, ...] = ()
     uploads: tuple[str, ...] = ()

@@ -198,6 +198,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         reads_anywhere: Whether a read has the same guarantee at every node.
         forwards_reads: Whether a follower must ask the leader before it answers a read.
         fails_over: Whether the other nodes serve updates while any minority is out.
+        is_durable: Whether a node that has stopped may return. If not, a `kill` is never healed.
         supports_relays: Whether traffic between nodes can be routed through the harness, which
             allows network faults on a single host without network namespaces.
         tolerated_faults: The faults under which the system keeps its guarantees, each with its
@@ -236,6 +237,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     reads_anywhere: bool = True
     forwards_reads: bool = False
     fails_over: bool = True
+    is_durable: bool = True
     supports_relays: bool = True
     tolerated_faults: Mapping[str, FaultLimit] = {}
     safe_settings: Mapping[str, SafeValues] = {}

@@ -1,12 +1,14 @@
 """Decide how a test with episodes continues after a failure: with which visits, and which waits.
 
 A run ends after its first failed visit, so that its history has one problem, and later faults can
-neither repair nor hide it. The test then continues with a new run on a fresh cluster.
+neither repair nor hide it. The test then continues with a new run on a fresh cluster. So it does
+around a visit that stops nodes for good.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -79,6 +81,28 @@ def _keep_episodes(plan: Plan, names: Collection[str]) -> Plan:
     return replace(plan, nemesis=faults)
 
 
+def plan_one_cluster(plan: Plan, system: System) -> Plan:
+    """Return a plan with the first visits of `plan` that can share a cluster, often all of them.
+
+    A final visit gets a cluster of its own, so that the earlier ones can repeat until the time
+    limit, and end with reads through every node.
+    """
+    visits = list_visits(plan, system)
+    shared = _list_shared_visits(visits)
+    return plan if shared == visits else keep_visits(plan, system, shared)
+
+
+def list_later_episodes(plan: Plan, system: System) -> list[str]:
+    """Return the episodes with visits that `plan_one_cluster` leaves out."""
+    visits = list_visits(plan, system)
+    later = visits[len(_list_shared_visits(visits)) :]
+    return list(dict.fromkeys(visit.name for visit in later))
+
+
+def _list_shared_visits(visits: list[EpisodeVisit]) -> list[EpisodeVisit]:
+    return list(takewhile(lambda visit: not visit.is_final, visits)) or visits[:1]
+
+
 def plan_next_run(
     plan: Plan, system: System, result: RunResult, earlier: EpisodeTable
 ) -> Plan | None:
@@ -87,28 +111,36 @@ def plan_next_run(
     The plan has no faults if no visit is left.
 
     Args:
-        plan: The plan of the run.
+        plan: The plan of the test from this run on. The run had `plan_one_cluster` of it.
         system: Its system.
         result: Its result.
         earlier: The table of the test so far, including this run.
     """
     last = result.last_visit
-    if last is None or plan.stops_at_violation or not plan.stops_after_failed_visit:
+    if last is None or not plan.stops_after_failed_visit:
         return None
     outcome = last.outcome
-    if not (result.episode_table.findings or (outcome and outcome.leaves_damage)):
-        return None
     visits = list_visits(plan, system)
-    remaining = visits[last.header.number :]
+    shared_count = len(_list_shared_visits(visits))
+    has_failed = result.episode_table.findings or (outcome and outcome.leaves_damage)
+    needs_fresh_cluster = result.episodes.is_complete and shared_count < len(visits)
+    if not (has_failed or needs_fresh_cluster) or (has_failed and plan.stops_at_violation):
+        return None
+    remaining = visits[min(last.header.number, shared_count) :]
     if outcome and outcome.leaves_damage and remaining:
-        failed = visits[last.header.number - 1]
+        failed = visits[(last.header.number - 1) % shared_count]
         if outcome.recovery_time is None and _has_one_client(plan, failed):
             return None  # The system does not work at all.
         if _had_short_wait(outcome, plan.short_waits):
             # The episode has its verdict, and each further visit would cost a cluster and a wait.
             remaining = [visit for visit in remaining if visit.name != failed.name]
+    thresholds = plan.thresholds
+    if remaining and all(visit.is_final for visit in remaining):
+        # The test has met or missed these, and each of its last runs is too brief to meet them.
+        thresholds = replace(thresholds, min_ok_ops=0, reads_per_node=0)
     return replace(
         keep_visits(plan, system, remaining),
+        thresholds=thresholds,
         time_limit=min(plan.time_limit, LATER_TIME_LIMIT),
         short_waits=_shorten_waits(plan.short_waits, outcome, earlier),
     )

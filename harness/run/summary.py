@@ -185,7 +185,11 @@ def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -
         rounded_to_ms = round(end, -6)
         message = f"`max_events` shortened the time limit to {format_duration(rounded_to_ms)}"
         yield RunNote(NoteCode.EVENT_LIMIT_REACHED, message)
-    yield from run.driver_result.notes
+    has_passed = all(result.verdict is Verdict.VALID for result in check_results.values())
+    for note in run.driver_result.notes:
+        # A system that passes without files has restored its nodes from their peers.
+        if not (has_passed and note.code == NoteCode.NO_STORED_FILES):
+            yield note
 
     for note in warn_uniform_failures(history):
         # The evidence check, if there is one, already reports an operation that always failed.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -14,12 +15,14 @@ from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import NO_FAULT, STANDARD_TEST, ComponentSpec, Plan
 from weaklink.nemesis.catalog import (
     IO_ERROR,
+    KILL,
     DataEffect,
     NodeEffect,
     get_declared_name,
     get_fault_type,
 )
 from weaklink.nemesis.episodes.standard import (
+    CRASH,
     ONE_CLIENT,
     POWER_FAILURE,
     StandardEpisode,
@@ -38,6 +41,7 @@ from weaklink.nemesis.episodes.visits import (
 from weaklink.nemesis.targets import OTHERS, NameKind, NodeSetTarget, TargetName, dump_targets
 from weaklink.nemesis.tolerance import NO_LIMIT
 from weaklink.nemesis.validation.declarations import list_default_faults
+from weaklink.nemesis.validation.durability import stops_nodes_for_good
 
 # The standard test has these even for a system that declares no faults. The first is preparation.
 STORAGE_FAULTS = ("slow-disk", "lose-unsynced", "torn-write")
@@ -45,6 +49,8 @@ _NO_STORAGE = (
     "Maelstrom's nodes need not store anything. If yours do, add "
     "`fuzz: {tolerated_faults: [kill]}`."
 )
+_NO_SURVIVORS = "A node that crashes does not return, and the others need not serve without it."
+_MIN_NODES_TO_LOSE_ONE = 3  # Of fewer nodes, the others are no majority.
 
 # Returns why a fault cannot be injected, or "".
 FaultObstacle = Callable[[ComponentSpec], str]
@@ -72,10 +78,13 @@ def expand_standard_test(
     excluded = dict(plan.excluded_episodes)
     unavailable: dict[str, str] = {}
 
-    def explain_excluded(fault: ComponentSpec) -> str:
+    def explain_excluded(episode: str, fault: ComponentSpec) -> str:
+        if episode == CRASH and stops_nodes_for_good(fault, system):
+            return _explain_fatal_crash(plan, system) or explain_unsupported(fault)
         return _explain_untolerated(fault, plan, system) or explain_unsupported(fault)
 
-    for episode in list_standard_episodes(system, targets):
+    for episode in _list_in_order(system, targets):
+        explain_exclusion = partial(explain_excluded, episode.name)
         if episode.name in excluded or not _applies_to(system, episode):
             continue
         if episode.name == ONE_CLIENT and not has_independent_clients:
@@ -84,15 +93,16 @@ def expand_standard_test(
             continue
         if similar := [name for name in episode.resembles if name in plan.excluded_episodes]:
             excluded[episode.name] = plan.excluded_episodes[similar[0]]
-        elif reason := _find_reason(episode.faults, explain_excluded):
+        elif reason := _find_reason(episode.faults, explain_exclusion):
             excluded[episode.name] = reason
         elif reason := _find_reason(episode.faults, explain_unavailable):
             (excluded if episode.is_optional else unavailable)[episode.name] = reason
         else:
             steps = list(episode.faults)
-            obstacles = (explain_excluded, explain_unavailable)
+            obstacles = (explain_exclusion, explain_unavailable)
             if not any(_find_reason(episode.preparations, explain) for explain in obstacles):
                 steps = [*episode.preparations, *(episode.prepared_faults or episode.faults)]
+            steps = _spare_other_services(steps, system, targets)
             faults += _make_entries(episode.name, steps, targets)
 
     nemesis = []
@@ -103,6 +113,14 @@ def expand_standard_test(
     )
 
 
+def _list_in_order(system: System, targets: Sequence[TargetName]) -> list[StandardEpisode]:
+    """Return the standard episodes. A crash from which no node returns has to be the last."""
+    episodes = list_standard_episodes(system, targets)
+    if system.capabilities.is_durable:
+        return episodes
+    return sorted(episodes, key=lambda episode: episode.name == CRASH)
+
+
 def _applies_to(system: System, episode: StandardEpisode) -> bool:
     """Return whether an episode makes sense for a system, so that its absence needs a reason."""
     if count_nodes(system) < episode.min_nodes or len(list_replicas(system)) < episode.min_replicas:
@@ -111,6 +129,32 @@ def _applies_to(system: System, episode: StandardEpisode) -> bool:
         return isinstance(system, ExternalSystem) and not system.declares_refusals
     names = {get_declared_name(fault.name, fault.options) for fault in episode.faults}
     return names <= _list_expected_faults(system)
+
+
+def _explain_fatal_crash(plan: Plan, system: System) -> str:
+    """Return why a system whose nodes do not return cannot be tested with a crash, or ""."""
+    if reason := plan.fuzz.excluded_faults.get(KILL.name):
+        return reason
+    has_majority = len(list_replicas(system)) >= _MIN_NODES_TO_LOSE_ONE
+    return "" if has_majority and plan.thresholds.min_ok_ops_during_faults != 0 else _NO_SURVIVORS
+
+
+def _spare_other_services(
+    steps: list[ComponentSpec], system: System, targets: Sequence[TargetName]
+) -> list[ComponentSpec]:
+    """Let an episode whose nodes do not return visit only the replicas. Others may be essential."""
+    if not any(stops_nodes_for_good(step, system) for step in steps):
+        return steps
+    replicas = list_replicas(system)
+    visits = [
+        NodeSetTarget((name,))
+        for name in targets
+        if name.word in replicas or system.services.get(name.service) == replicas
+    ]
+    if len(visits) in (0, len(targets)):
+        return steps
+    first, *later = steps
+    return [replace(first, options={**first.options, **dump_targets(visits)}), *later]
 
 
 def _make_entries(

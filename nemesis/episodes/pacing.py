@@ -15,6 +15,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import NO_FAULT, ComponentSpec, Plan
+from weaklink.nemesis.actions import STAYS_DOWN
 from weaklink.nemesis.catalog import IO_ERROR, TORN_WRITE, NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.load import ALL, ALL_BUT_ONE, HALF, ClientLoad
 from weaklink.nemesis.episodes.no_fault import NoFaultOptions
@@ -43,6 +44,7 @@ from weaklink.nemesis.targets import (
     list_names,
     name_nodes,
 )
+from weaklink.nemesis.validation.durability import stops_nodes_for_good
 
 FIRST_WARM_UP = SECOND  # For how long a new cluster serves the workload before the first fault.
 # How long the workload waits to be served after the healing. The service check then takes over.
@@ -183,6 +185,8 @@ class EpisodePacer:
         if not self._is_warm:
             yield gen.sleep(FIRST_WARM_UP)
             self._is_warm = True
+        if visit.is_final:  # No visit can follow it to fill the time.
+            yield gen.sleep(max(0, self._plan.time_limit - self._runner.now))
         yield from self._waits.run_briefly()
 
         for index in visit.entries:
@@ -275,7 +279,7 @@ class EpisodePacer:
         if self._can_inspect and is_first and list_names([target], NameKind.ROLE):
             yield from self._waits.for_current_roles()  # The previous visit may have changed them.
         roles = dict(self._observer.roles)
-        steps = part.injections.begin(target, part.duration, **self._measure_delay(entry))
+        steps = part.injections.begin(target, part.duration, **self._list_details(entry))
         yield PackageThread(gen.to_generator(steps), package.name)
         if part.injections.has_own_cycle:
             return
@@ -299,8 +303,10 @@ class EpisodePacer:
             is_last = all(each.name == NO_FAULT for each in later)
             yield from self._hold_fault(part, report.targets, result, is_last=is_last)
 
-    def _measure_delay(self, entry: ComponentSpec) -> dict[str, Nanos]:
-        """Return what the request of a fault needs for a delay that follows the failover."""
+    def _list_details(self, entry: ComponentSpec) -> dict[str, Nanos | bool]:
+        """Return what a request needs for a final kill, or a delay that follows the failover."""
+        if stops_nodes_for_good(entry, self._system):
+            return {STAYS_DOWN: True}
         delay = self._scale(0, entry.options.get("delay_failovers"))
         return {LINK_DELAY: delay} if delay else {}
 
@@ -455,6 +461,8 @@ class EpisodePacer:
         running = [fault for fault in self._active if not fault.stops_nodes]
         stopped = [fault for fault in self._active if fault.stops_nodes]
         for fault in (*running, *reversed(stopped)):
+            if stops_nodes_for_good(fault.entry, self._system):
+                continue
             yield from self._heal(fault, result)
             nodes_out = self._nodes_out
             if fault.stops_nodes and self._active and self._outages.expects_failover(nodes_out):

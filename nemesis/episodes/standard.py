@@ -18,6 +18,7 @@ from weaklink.nemesis.targets import ONE_OF, OTHERS, RANKS, SOME_OTHERS, TOGETHE
 from weaklink.nemesis.tolerance import NO_LIMIT, FaultLimit
 
 ONE_CLIENT = "one-client"
+CRASH = "crash"
 POWER_FAILURE = "power-failure"  # To exclude this episode is to exclude all that cut the power.
 DEFAULT_CLIENT_TIMEOUT = SECOND
 DEFAULT_CLOCK_STEP = 30 * SECOND  # It outlasts the leases of most systems.
@@ -119,7 +120,7 @@ def _list_core_episodes(system: System, targets: Sequence[TargetName]) -> Iterat
     # It dies with updates that no other node has.
     slow_outbound = _fault("slow", "300ms", direction="outbound", **lag)
     preparations = (slow_outbound,) if count_nodes(system) > 1 else ()
-    yield StandardEpisode("crash", (_fault("kill", "200ms"),), preparations)
+    yield StandardEpisode(CRASH, (_fault("kill", "200ms"),), preparations)
     # It recovers from a damaged log, and what the others sent it in the meantime is lost.
     tear = _fault("torn-write", "1500ms", awaits="snapshot")
     yield StandardEpisode("torn-write", (tear,), (_await_split_write(),))

@@ -31,6 +31,7 @@ from weaklink.nemesis.targets import (
     list_names,
     parse_targets,
 )
+from weaklink.nemesis.validation.durability import stops_nodes_for_good
 
 # The roles of replicas in the order of their visits, each with the fewest nodes that have it.
 _REPLICA_ROLES = {"head": 1, "leader": 1, "middle": 3, "follower": 2, "tail": 2}
@@ -44,12 +45,14 @@ class EpisodeVisit(Struct, frozen=True):
         entries: The positions of its faults in the plan's `nemesis`.
         target: The target of its first fault.
         has_schedules: Whether its faults have schedules, instead of waiting for the service.
+        is_final: Whether it stops nodes that do not return, so that no visit can follow it.
     """
 
     name: str
     entries: tuple[int, ...]
     target: Target
     has_schedules: bool = False
+    is_final: bool = False
 
     @property
     def target_text(self) -> str:
@@ -75,7 +78,8 @@ def list_visits(plan: Plan, system: System) -> list[EpisodeVisit]:
             targets = [NodeSetTarget((name,)) for name in list_default_targets(system)]
         else:
             targets = [NodeSetTarget(())]  # A user's fault picks its own nodes.
-        visits += [EpisodeVisit(name, entries, target) for target in targets]
+        is_final = any(stops_nodes_for_good(plan.nemesis[index], system) for index in entries)
+        visits += [EpisodeVisit(name, entries, target, is_final=is_final) for target in targets]
     return visits
 
 

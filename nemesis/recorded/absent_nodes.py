@@ -80,9 +80,16 @@ def find_removed_nodes(history: History) -> dict[NodeId, Nanos]:
     return removed_at | find_unrestored_nodes(history)
 
 
+def find_stopped_nodes(history: History) -> set[NodeId]:
+    """Return the nodes that were killed for good, because the system promises no durability."""
+    kills = [event for event in nemesis_events(history) if event.stays_down]
+    return {node for kill in kills if kill.state == "installed" for node in kill.nodes}
+
+
 def find_exempt_nodes(history: History) -> set[NodeId]:
-    """Return the nodes that need not serve at the end: removed and damaged ones."""
-    return DamagedNodes(history).list_at() | find_removed_nodes(history).keys()
+    """Return the nodes that need not serve at the end: removed, stopped and damaged ones."""
+    absent = find_stopped_nodes(history).union(find_removed_nodes(history))
+    return DamagedNodes(history).list_at() | absent
 
 
 def omit_unrestored_replicas(history: History) -> History:

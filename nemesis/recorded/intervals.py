@@ -15,7 +15,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import History
 from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import WATCH, Op
-from weaklink.nemesis.actions import KILL_POINT, FaultReport
+from weaklink.nemesis.actions import KILL_POINT, STAYS_DOWN, FaultReport
 from weaklink.nemesis.catalog import (
     CUSTOM,
     IMPORTED,
@@ -74,6 +74,7 @@ class NemesisEvent(Struct, frozen=True):
         is_unconfirmed: Whether a skipped fault sent a request whose outcome is unknown.
         spread: A bound on the time between its effects on the first and the last of its nodes.
         has_error: Whether another tool recorded an error, so that it may have had no effect.
+        stays_down: Whether it kills nodes that are not meant to return.
     """
 
     f: str
@@ -100,6 +101,7 @@ class NemesisEvent(Struct, frozen=True):
     is_unconfirmed: bool = False
     spread: Nanos = 0
     has_error: bool = False
+    stays_down: bool = False
 
     @property
     def name(self) -> str:
@@ -282,6 +284,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         spread=report.get("spread", 0) if "package" in request else 0,
         holds_for=report.get("holds_for", 0) if "package" in request else 0,
         has_error="package" not in request and (completion or invocation).code is not None,
+        stays_down=bool(request.get(STAYS_DOWN)),
     )
 
 

@@ -15,6 +15,7 @@ from weaklink.nemesis.actions import QUORUM_SAFE, TRIGGER_NODE
 from weaklink.nemesis.catalog import STROBE_CLOCK, DataEffect, get_declared_name, get_fault_type
 from weaklink.nemesis.faults.clock import BumpClockOptions, StrobeClockOptions
 from weaklink.nemesis.targets import parse_targets
+from weaklink.nemesis.validation.durability import stops_nodes_for_good
 
 _MINORITY_TARGETS = ("one", "minority", "minority-third", QUORUM_SAFE)
 
@@ -41,6 +42,8 @@ def warn_untolerated_faults(plan: Plan, system: System) -> Iterator[RunNote]:
             promised.update(guarantee.extra_faults)
     problems = {}
     for fault in plan.nemesis:
+        if stops_nodes_for_good(fault, system):
+            continue
         name = get_declared_name(fault.name, fault.options)
         limit = capabilities.tolerated_faults.get(name)
         if name in capabilities.excluded_faults and name not in promised:

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.file_names import DATA_DIR
 from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 from weaklink.harness.clients.services import AuxiliarySystem, MultiServiceSystem, RequestTarget
@@ -36,6 +37,7 @@ from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.nemesis.actions import Role
+from weaklink.nemesis.tolerance import DURABILITY_FAULTS, NOT_DURABLE
 from weaklink.systems.databases.server import BuiltInDatabase
 from weaklink.systems.programs.commands import capture_command
 from weaklink.systems.programs.dependencies import unknown_service_error
@@ -122,6 +124,11 @@ class ServiceGroup(MultiServiceSystem):
         self._programs = [
             name for name in self.services if isinstance(adapters[name], ProgramSystem)
         ]
+        if not all(adapter.capabilities.is_durable for adapter in adapters.values()):
+            excluded = dict.fromkeys(DURABILITY_FAULTS, NOT_DURABLE)
+            self.capabilities = replace(
+                self.capabilities, is_durable=False, excluded_faults=excluded
+            )
         self.assign_clients()
 
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
@@ -290,6 +297,8 @@ class ServiceGroup(MultiServiceSystem):
             service.set_service_placeholders(self.url_placeholders(addresses))
         launch = service.launch(node, peers, directory)
         working_directory = service.node_settings.cwd or directory
+        if service.node_settings.runs_in_data_directory:
+            working_directory = f"{directory}/{DATA_DIR}"
         self._launch_contexts[node.name] = working_directory, launch.environment
         return launch
 

@@ -76,7 +76,12 @@ from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
 from weaklink.harness.interfaces.system import check_node
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.nemesis.actions import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role
-from weaklink.nemesis.tolerance import STOPPED_NODE_CANNOT_LEAVE, STOPPED_NODE_REMOVALS
+from weaklink.nemesis.tolerance import (
+    DURABILITY_FAULTS,
+    NOT_DURABLE,
+    STOPPED_NODE_CANNOT_LEAVE,
+    STOPPED_NODE_REMOVALS,
+)
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.databases.sql.client import LEADER, SqlClientFactory
 from weaklink.systems.databases.sql.session import make_setup_error
@@ -213,7 +218,11 @@ class ProgramSystem(ExternalSystem):
         peers_have_names = re.search(r"\{(node|number)\}", options.peer_format)
         members_remove_themselves = self._operations.asks_target_to_leave()
         impossible_faults = STOPPED_NODE_REMOVALS if members_remove_themselves else ()
+        excluded_faults = dict.fromkeys(impossible_faults, STOPPED_NODE_CANNOT_LEAVE)
+        if not options.durable:
+            excluded_faults |= dict.fromkeys(DURABILITY_FAULTS, NOT_DURABLE)
         self.capabilities = ExternalCapabilities(
+            is_durable=options.durable,
             reads_anywhere=True,
             supports_relays=True,  # Nodes learn their peers' addresses from the command.
             supports_peer_aliases=bool(peers_have_names or not knows_address),
@@ -222,7 +231,7 @@ class ProgramSystem(ExternalSystem):
             simulation=SimulationSupport.PYTHON,
             maintenance_tasks=tuple(options.maintenance),
             members_remove_themselves=members_remove_themselves,
-            excluded_faults=dict.fromkeys(impossible_faults, STOPPED_NODE_CANNOT_LEAVE),
+            excluded_faults=excluded_faults,
             enabling_options={
                 ADD_NODE: "the program's `membership`",
                 REMOVE_NODE: "the program's `membership`",
@@ -258,6 +267,7 @@ class ProgramSystem(ExternalSystem):
             share_localhost=True,
             host_services=tuple(options.host_services),
             cwd=self._cwd,
+            runs_in_data_directory=not (self._cwd or options.passes_data_directory),
             cwd_programs=tuple(str(Path(self._cwd, program)) for program in cwd_programs),
             absolute_programs=tuple(
                 list_absolute_programs([*options.command, *options.bootstrap_command])

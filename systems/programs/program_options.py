@@ -175,6 +175,8 @@ class ProgramOptions(Options):
         certificate: A PEM file on this machine, with the certificate that an `https://` node must
             present to be ready, or with its authority. By default, any certificate is accepted.
         restart: With `always`, a node that exits is restarted. Otherwise an exit is an error.
+        durable: With `false`, the program promises nothing about a node that restarts, as if it
+            keeps its state in memory. Nodes may then crash, but do not return.
         run_as_non_root: If Weaklink runs as root, make the program see the user `nobody`.
         timeout: The time limit of one operation.
         startup_timeout: How long the nodes may take to become ready.
@@ -213,15 +215,26 @@ class ProgramOptions(Options):
     url: str = "http://{address}:{client}"
     certificate: OsString = ""
     restart: Literal["always", "no"] | bool = "no"
+    durable: bool = True
     run_as_non_root: bool = False
     timeout: Period = SECOND
     startup_timeout: Period = 30 * SECOND
 
     def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error if `init` is neither a command nor a list of commands."""
+        """Yield an error if `init` has the wrong shape, or `restart` contradicts `durable`."""
+        if not self.durable and self.restart in ("always", True):
+            message = "with `durable: false`, a node that has stopped does not return"
+            yield OptionError(("restart",), message, OptionCode.CONFLICT)
         commands = [item for item in self.init if isinstance(item, list)]
         if commands and not (len(commands) == len(self.init) and all(commands)):
             yield OptionError(("init",), "expected a command, or a list of commands")
+
+    @property
+    def passes_data_directory(self) -> bool:
+        """Whether a node is told of its `{data}` when it starts."""
+        launch = [self.command, self.bootstrap_command, self.init, self.files, self.environment]
+        placeholders = PLACEHOLDER_PATTERN.finditer(str([*launch, self.peer_format]))
+        return any(match["name"] == "data" for match in placeholders)
 
     @property
     def init_commands(self) -> list[CommandArgv]:

@@ -52,6 +52,7 @@ MAX_MOUNT_POLLS = 1000  # 20 s in total.
 MOUNT_POLL_INTERVAL_S = 0.02
 MAX_NOTED_CHANGES = 5
 UNDONE_CHANGES_FILE = "undone.log"
+FUSE_LOG_FILE = "disk.log"
 DISK_ACTIONS = frozenset({PowerFailure, SlowDisk, FillDisk, FailDiskCalls})
 
 
@@ -147,7 +148,7 @@ class ExternalDisks:
     async def _mount_fuse(self, member: ClusterMember) -> None:
         call = member.host.call
         directory = member.directory
-        log_path = f"{directory}/disk.log"
+        log_path = f"{directory}/{FUSE_LOG_FILE}"
         command = await self._prepare(member, self._is_strict)
         fuse_process = await member.host.start(
             ProcessSpec(

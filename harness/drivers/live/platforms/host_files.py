@@ -8,7 +8,9 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from fnmatch import fnmatch
 from pathlib import Path
 
 from weaklink.harness.base.crash_log_parser import (
@@ -75,9 +77,29 @@ def make_directory(directory: str) -> None:
     Path(directory).mkdir(parents=True, exist_ok=True)
 
 
-def is_empty(directory: str) -> bool:
-    """Return whether a directory has no entries."""
-    return not os.listdir(directory)
+def is_empty(directory: str, ignored: Collection[str] = ()) -> bool:
+    """Return whether a directory has no entries, apart from those that `ignored` names."""
+    return all(name in ignored for name in os.listdir(directory))
+
+
+def find_stored_file(directory: str, ignored: Sequence[str] = ()) -> str:
+    """Return the relative path of a regular file that is not empty, or "" if a tree has none.
+
+    `ignored` has the relative paths of files and directories to skip, or globs for them.
+    """
+    pending = [""]
+    while pending:
+        parent = pending.pop()
+        with suppress(OSError), os.scandir(os.path.join(directory, parent)) as entries:
+            for entry in sorted(entries, key=lambda entry: entry.name):
+                path = os.path.join(parent, entry.name)
+                if entry.is_symlink() or any(fnmatch(path, pattern) for pattern in ignored):
+                    continue
+                if entry.is_dir():
+                    pending.append(path)
+                elif entry.stat().st_size:
+                    return path
+    return ""
 
 
 def remove_directory(directory: str) -> int:
@@ -124,10 +146,24 @@ def write_inside(directory: str, name: str, data: bytes) -> None:
     Raises:
         PermissionError: If `..`, an absolute path or a symbolic link leads out of `directory`.
     """
+    write_private(str(_locate_inside(directory, name)), data)
+
+
+def link_inside(directory: str, name: str, target: str) -> None:
+    """Make `name` under `directory` a relative link to `target`. Raises like `write_inside`."""
+    path = _locate_inside(directory, name)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    relative_target = os.path.relpath(target, path.parent)
+    if not (path.is_symlink() and os.readlink(path) == relative_target):
+        path.unlink(missing_ok=True)
+        path.symlink_to(relative_target)
+
+
+def _locate_inside(directory: str, name: str) -> Path:
     path = Path(directory, name)
     if path.name == ".." or not path.parent.resolve().is_relative_to(Path(directory).resolve()):
         raise PermissionError(errno.EACCES, f"the file would be outside {directory}", name)
-    write_private(str(path), data)
+    return path
 
 
 def read_file(path: str) -> bytes:

@@ -20,6 +20,7 @@ from weaklink.harness.analysis.replica_lag import QUIET_PERIOD
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.drivers.live.disks.backends import BACKEND_MODULES
 from weaklink.harness.drivers.live.nodes.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.supervisor import ExitEvidence
@@ -45,6 +46,7 @@ from weaklink.harness.drivers.live.programs.probes import PollTimer, ReadinessPr
 from weaklink.harness.drivers.live.programs.program_upload import upload_programs
 from weaklink.harness.drivers.live.programs.starter import NodeStarter
 from weaklink.harness.drivers.live.programs.state_reader import StateReader
+from weaklink.harness.drivers.live.programs.stored_state import describe_stored_state, has_data
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.node_exits import (
@@ -57,6 +59,7 @@ from weaklink.harness.interfaces.node_exits import (
 from weaklink.nemesis.actions import (
     CLIENTS,
     REMOVE_NODE,
+    WITHOUT_FILES,
     Action,
     ActionResult,
     AwaitCommand,
@@ -371,6 +374,8 @@ class ExternalCluster(LiveCluster):
         killed = await self.kill(node)
         fraction = self._rng.random() if torn else 0.0
         lost = await disks.discard_unsynced(self._nodes[node], torn=torn, fraction=fraction)
+        if not any(lost.values()) and not await has_data(self._nodes[node]):
+            lost[WITHOUT_FILES] = 1
         return replace(killed, evidence=killed.evidence | lost)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
@@ -495,6 +500,12 @@ class ExternalCluster(LiveCluster):
         notes += self.platform.directories.notes
         notes += self.starter.restarter.notes()
         notes += self.platform.disks.list_notes()
+        notes += await describe_stored_state(
+            self.system,
+            list(self._nodes.values()),
+            self._launcher.plan_files,
+            has_disk_faults=self.platform.disks.backend in BACKEND_MODULES,
+        )
         if reason := self.platform.placement.no_isolation:
             message = f"nodes run without network namespaces: {reason}. {RELAY_WARNING}"
             return (*notes, RunNote(NoteCode.NO_NETWORK_ISOLATION, message))

@@ -7,7 +7,7 @@ import shlex
 import signal
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from msgspec.structs import replace
 
@@ -53,6 +53,7 @@ class ExternalLauncher:
     Attributes:
         operator: Tracks the upgrades and reconfigurations that change how a node is started.
         joined_members: The `NodeAddress.joins` of each node that is not a founding member.
+        plan_files: The files that each node's latest `LaunchSpec` had.
     """
 
     def __init__(
@@ -73,6 +74,7 @@ class ExternalLauncher:
         # By service. Replicas must not run a migration concurrently.
         self._setup_locks: defaultdict[ExternalSystem, asyncio.Lock] = defaultdict(asyncio.Lock)
         self.joined_members: dict[NodeId, tuple[NodeId, ...]] = {}
+        self.plan_files: dict[NodeId, list[str]] = {}
         self._environments: dict[NodeId, Mapping[str, str]] = {}  # Without those of faults.
         self.operator = ClusterOperator(config, system, self._get_layout, adapter_failures)
 
@@ -119,6 +121,8 @@ class ExternalLauncher:
         prefix = RUN_AS_NOBODY_PREFIX if settings.run_as_non_root else ()
         # The variables may be secrets, so they stay out of the logged command line.
         directory = shlex.quote(self._find_working_directory(member))
+        if self._runs_in_data_directory(member):  # A wipe may have removed it.
+            await member.host.call(host_files.make_directory, member.data_dir)
         script = f'cd {directory} && exec env {shlex.join(variables)} "$@" </dev/null\n'
         result = await member.host.run(
             ["sh", "-s", "--", *prefix, *argv],
@@ -151,8 +155,7 @@ class ExternalLauncher:
 
         await call(host_files.make_directory, member.data_dir)
         is_new_disk = await call(host_files.is_empty, member.data_dir)
-        for name, text in spec.files.items():
-            await call(host_files.write_inside, directory, name, text.encode())
+        await self._write_files(member, spec.files, directory)
         if is_new_disk:  # A power failure must undo neither a wipe, nor the writing of these files.
             await self._disks.sync_mount(member)
         command_line = shlex.join(map(redact, spec.argv))
@@ -165,8 +168,37 @@ class ExternalLauncher:
 
         return await member.start(self._describe_process(member, spec, prefix, directory))
 
+    async def _write_files(
+        self, member: ClusterMember, files: Mapping[str, str], directory: str
+    ) -> None:
+        """Write the plan's files for a node that runs in `directory`.
+
+        A data directory gets only links to them. They are not the program's state, so no disk
+        fault must damage them, or count them as data that survived.
+        """
+        call = member.host.call
+        self.plan_files[member.name] = [str(PurePosixPath(name)) for name in files]
+        for name, text in files.items():
+            if directory == member.data_dir:
+                await call(host_files.write_inside, member.directory, name, text.encode())
+                await call(host_files.link_inside, directory, name, f"{member.directory}/{name}")
+            else:
+                await call(host_files.write_inside, directory, name, text.encode())
+
+    async def _is_data_empty(self, member: ClusterMember) -> bool:
+        """Return whether a node's data directory has nothing but links to the plan's files."""
+        files = self.plan_files[member.name] if self._runs_in_data_directory(member) else []
+        links = [name.partition("/")[0] for name in files]
+        return await member.host.call(host_files.is_empty, member.data_dir, links)
+
+    def _runs_in_data_directory(self, member: ClusterMember) -> bool:
+        """Return whether a node does so. It is the same after an upgrade, which keeps its files."""
+        return self._system.service_of(member.name).node_settings.runs_in_data_directory
+
     def _find_working_directory(self, member: ClusterMember) -> str:
         cwd = self.operator.get_system(member.name).service_of(member.name).node_settings.cwd
+        if not cwd and self._runs_in_data_directory(member):
+            return member.data_dir
         directory = locate_working_directory(cwd) or member.directory
         if cwd and isinstance(member.host, RemoteHost):
             directory = member.host.upload_directory + cwd
@@ -189,9 +221,7 @@ class ExternalLauncher:
         """Return whether a node's setup commands have not run yet, or their files were wiped."""
         if member.name not in self.setup_wrote_data:
             return True
-        return self.setup_wrote_data[member.name] and await member.host.call(
-            host_files.is_empty, member.data_dir
-        )
+        return self.setup_wrote_data[member.name] and await self._is_data_empty(member)
 
     async def _run_setup(
         self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str], directory: str
@@ -215,7 +245,7 @@ class ExternalLauncher:
                 )
                 name = f"the `init` command of {member.name}"
                 await member.wait_for_job(process, name, settings.startup_timeout_s)
-        wrote_data = not await member.host.call(host_files.is_empty, member.data_dir)
+        wrote_data = not await self._is_data_empty(member)
         self.setup_wrote_data[member.name] = wrote_data
         if wrote_data:  # In production, the installation is long past when the power fails.
             await self._disks.sync_data(member, prefix)

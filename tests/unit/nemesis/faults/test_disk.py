@@ -176,6 +176,11 @@ def test_all_disks_are_healed_at_end_of_run(fault: str) -> None:
     ("slow-disk", {}, "slow-disk was applied once but slowed no sync"),
     ("lose-unsynced", {"killed": 3, "lost": 0},
      "lose-unsynced was applied once but lost no record: all data was synced before every kill"),
+    ("lose-unsynced", {"lost": 0, "without files": 1},
+     "lose-unsynced was applied once but found no file: the nodes had stored nothing in their "
+     "data directories"),
+    ("torn-write", {"lost": 1},
+     "torn-write was applied once but tore no record: the unsynced data was lost whole"),
     ("fill-disk", {}, "fill-disk was applied once but rejected no write"),
     ("io-error", {}, "io-error was applied once but failed no call: check its `files` and `call`"),
     ("slow-disk", {"slowed": 3}, None),
