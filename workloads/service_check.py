@@ -24,6 +24,7 @@ from weaklink.harness.clients.served import (
     identify_error,
 )
 from weaklink.harness.generator.script import Script, ScriptRunner, replace_clients
+from weaklink.harness.generator.work_limits import limit_pending
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
@@ -38,9 +39,11 @@ from weaklink.harness.interfaces.service_check import (
     ServiceSteps,
     ServiceSymptom,
 )
-from weaklink.harness.plan.schema import ShortWaits
+from weaklink.harness.plan.schema import MAX_CLIENTS, ShortWaits
+from weaklink.workloads.patience import PATIENT_TIMEOUT, TIMEOUT_FACTOR, Patience
 
 CONNECTION_LOST = "connection-lost"
+TIMEOUT = "timeout"
 RETRY_DELAY = 200 * MS
 CONFLICT_TIME = 250 * MS  # For how long a step may be rejected because of the previous one.
 STREAK_TIME = 5 * SECOND  # Rounds that have passed for this long are enough, however few they are.
@@ -65,6 +68,8 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
         timeout: How long the check waits for the system to serve, or for a write to show.
         start_timeout: How long it waits for a node that has not served since it was restarted.
         short_waits: What replaces these times, for failures that the test has already found.
+        client_timeout: The timeout of a request, if the driver can extend it. Otherwise 0.
+        has_fixed_timeout: Whether the plan sets the timeout, so that the baseline must meet it.
     """
 
     nodes: Sequence[NodeId]
@@ -76,6 +81,8 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     start_timeout: Nanos = 0
     may_hurry: bool = False
     short_waits: ShortWaits = ShortWaits()
+    client_timeout: Nanos = 0
+    has_fixed_timeout: bool = False
 
 
 class _Round(Struct):
@@ -116,6 +123,8 @@ class ServiceCheck:
         last_failure: When the last request of a round that failed was sent.
         lost_nodes: The nodes that have exited, and that nothing restarts. The caller maintains it.
         has_expired: Whether it has given up because its time ran out.
+        patience: Measures the latency of its requests, and extends the timeouts.
+        client_count: How many of the clients it may use.
     """
 
     def __init__(
@@ -130,6 +139,8 @@ class ServiceCheck:
         self.last_failure: Nanos = 0
         self.lost_nodes: Collection[NodeId] = ()
         self.has_expired = False
+        self.patience = Patience(runner)
+        self.client_count = len(report.homes)
         self._starting_nodes: set[NodeId] = set()
         self._runner = runner
         self._sequence = sequence
@@ -139,8 +150,10 @@ class ServiceCheck:
         self._baseline_counts: dict[str, int] = {}  # How many nodes served each operation.
         self._last_sent: Nanos = 0
         self._is_hurried = False
+        self._may_retry_patiently = False  # Only once in a check, or else that might never end.
         self._used_threads: set[int] = set()  # Since the latest faults.
         self._met_old_connection = False  # In the current round.
+        self._has_timed_out = False  # The same.
         self._bound_operations: set[str] = set()  # Those of the steps that stay with one client.
 
     def run_baseline(self) -> Script[None]:
@@ -163,7 +176,7 @@ class ServiceCheck:
         sequence = self._sequence
         run = sequence.read if sequence.read and sequence.sends_reads else sequence.run
         key = sequence.list_keys()[0]
-        homes = self._report.homes
+        homes = self._report.homes[: self.client_count]
         deadline = self._runner.now + self._settings.timeout
         for thread, node in enumerate(homes):
             while True:
@@ -174,6 +187,17 @@ class ServiceCheck:
                 if self._runner.now >= deadline:
                     return  # The workload will show what is wrong.
                 yield gen.sleep(RETRY_DELAY)
+
+    def limit_reads(self, reads: gen.GeneratorLike, limit: int = MAX_CLIENTS) -> gen.Generator:
+        """Return reads that have no rate, with only as many pending as the system answers in time.
+
+        `limit` is the most that may be pending, however quick the system is.
+        """
+        latency = self.patience.slowest_latency
+        if self._settings.client_timeout and latency:
+            timeout = max(self._settings.client_timeout, self.patience.min_timeout)
+            limit = min(limit, max(1, timeout // (TIMEOUT_FACTOR * latency)))
+        return gen.on_threads(range(self.client_count), limit_pending(limit, reads))
 
     def wind_down(self) -> gen.Generator:
         """Return the operations that end the workload's unfinished business, such as its locks."""
@@ -225,8 +249,7 @@ class ServiceCheck:
         settled_at: dict[tuple[str, str], Nanos] = {}  # By operation and error code.
         while True:
             started = runner.now
-            result = _Round(0, is_baseline=True)
-            yield from self._run_round(self._sequence.run, key, self._settings.nodes, result)
+            result = yield from self._run_baseline_round(key)
             failure = result.summarize_failures()
             if failure is None:
                 passed.append(result)
@@ -243,6 +266,22 @@ class ServiceCheck:
         recent = passed[-BASELINE_ROUNDS:] if passed[-1].refused else passed[-1:]
         self._record_baseline(recent, settled_at)
         return None
+
+    def _run_baseline_round(self, key: Any) -> Script[_Round]:
+        """Run a round of the baseline. If no node answers in time, run it again with patience."""
+        settings = self._settings
+        result = _Round(0, is_baseline=True)
+        self._has_timed_out = False
+        yield from self._run_round(self._sequence.run, key, settings.nodes, result)
+        may_wait = settings.client_timeout and not settings.has_fixed_timeout
+        if not (may_wait and result.failures and self._has_timed_out):
+            return result
+        yield from self.patience.begin()
+        second = _Round(0, is_baseline=True)
+        self._has_timed_out = False
+        yield from self._run_round(self._sequence.run, key, settings.nodes, second)
+        yield from self.patience.end()
+        return result if self._has_timed_out else second
 
     def _record_baseline(
         self, rounds: Sequence[_Round], errors: Collection[tuple[str, str]]
@@ -294,6 +333,7 @@ class ServiceCheck:
         streak_start = last_pass = runner.now
         failed_at: list[Nanos] = []
         self._is_hurried = self._settings.may_hurry
+        self._may_retry_patiently = bool(self._settings.client_timeout)
         while True:
             needs_streak = streak < rounds * 2**relapses and (
                 streak < 2 or runner.now < streak_start + STREAK_TIME * 2**relapses
@@ -329,6 +369,10 @@ class ServiceCheck:
                 late_failures += 1
             is_repetition = bool(self._settings.short_waits.find_wait(failure)) and not is_delay
             if late_failures >= (1 if is_repetition else FINAL_ATTEMPTS):
+                if not is_repetition:
+                    failure = yield from self._retry_patiently(failure, run, key, turn)
+                if failure is None:
+                    continue
                 self.has_expired = True
                 break
             backoff = self._settings.first_retry_delay << (len(failed_at) - 1)
@@ -338,8 +382,30 @@ class ServiceCheck:
         if relapses > 1:
             failure = replace(failure, is_intermittent=True)
         else:
-            failure = yield from self._diagnose(failure, run, keys, turn)
+            diagnosed = yield from self._diagnose(failure, run, keys, turn)
+            failure = replace(
+                diagnosed, patience=failure.patience, starved_nodes=failure.starved_nodes
+            )
         self._report.failure = failure
+
+    def _retry_patiently(
+        self, failure: ServiceFailure, run: Callable[[Any], ServiceSteps], key: Any, turn: int
+    ) -> Script[ServiceFailure | None]:
+        """Repeat a round that timed out with a long timeout, and return the failure if it stays."""
+        if not (self._has_timed_out and self._may_retry_patiently):
+            return failure
+        self._may_retry_patiently = False
+        yield from self.patience.begin()
+        for _ in range(FINAL_ATTEMPTS):  # Until its backlog is gone, a node may give errors too.
+            if (yield from self._check_round(run, key, turn, is_full=True)) is None:
+                yield from self.patience.end()
+                return None
+            if self._has_timed_out:
+                break
+        starved_nodes = yield from self.patience.list_starved_nodes()
+        yield from self.patience.end()
+        patience = PATIENT_TIMEOUT if self._has_timed_out else 0
+        return replace(failure, patience=patience, starved_nodes=starved_nodes)
 
     def _is_hopeless(self, failure: ServiceFailure) -> bool:
         """Return whether a round fails because of nodes that have exited, so that none can pass."""
@@ -396,6 +462,7 @@ class ServiceCheck:
         first = turn % len(nodes)
         nodes = nodes[first:] + nodes[:first]
         result = _Round(turn)
+        self._has_timed_out = False
         yield from self._run_round(run, key, nodes if is_full else nodes[:1], result)
         if is_full and not result.failures:
             for (operation, node), call in result.refused.items():
@@ -419,6 +486,8 @@ class ServiceCheck:
                     break
             if any(failure.symptom is not ServiceSymptom.ERROR for failure in result.failures):
                 return  # The other nodes have been asked, or would make the check wait as long.
+            if self._has_timed_out and self.patience.is_active:
+                return  # Each further node could take as long.
 
     def _run_step(
         self, step: ServiceStep, node: NodeId, previous: Call | None, result: _Round
@@ -448,7 +517,8 @@ class ServiceCheck:
                 self._starting_nodes.discard(target)
                 return call
             is_excused = result.is_baseline or target in self.exempt_nodes
-            if not (is_excused or self._is_refusal(call)):
+            is_dead = self._has_timed_out and self.patience.is_active
+            if is_dead or not (is_excused or self._is_refusal(call)):
                 failure = _make_failure(ServiceSymptom.ERROR, call, [target])
                 break
             result.refused[operation, target] = call
@@ -515,10 +585,15 @@ class ServiceCheck:
         if thread not in self._used_threads and call.last_op.code == CONNECTION_LOST:
             self._met_old_connection = True
         self._used_threads.add(thread)
+        if call.is_ok:
+            self.patience.record(call)
+        elif call.last_op.code == TIMEOUT and not self._is_refusal(call):
+            self._has_timed_out = True
         return call
 
     def _choose_thread(self, node: NodeId, turn: int) -> int:
-        threads = [thread for thread, home in enumerate(self._report.homes) if home == node]
+        homes = self._report.homes[: self.client_count]
+        threads = [thread for thread, home in enumerate(homes) if home == node]
         return threads[turn % len(threads)] if threads else 0
 
 

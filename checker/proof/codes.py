@@ -216,6 +216,14 @@ class FindingCode(BaseFindingCode):
             "Lower the load or the service times, or raise the bandwidth or the system's timeouts."
         ),
     )
+    MACHINE_SATURATED = Rule(
+        "machine-saturated",
+        meaning=(
+            "Unknown: a system did not answer, but its nodes spent most of that time waiting for "
+            "a CPU."
+        ),
+        remedy="Run fewer tests at once, or use fewer nodes or a machine with more CPUs.",
+    )
     LATENCY_TOO_HIGH = Rule(
         "latency-too-high",
         identifying_fields=("operation", "phase", "bound"),

@@ -19,6 +19,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.checker.run.overload import LoadEvidence
+from weaklink.checker.run.slowness import explain_slowness
 from weaklink.harness.analysis.backlogs import find_backlog
 from weaklink.harness.analysis.ledger import LedgerEntry, RequestLedger, get_ledger
 from weaklink.harness.analysis.outages import find_failure_series
@@ -118,6 +119,8 @@ class RecoveryVerdict:
                 "simulated run measures",
                 time_ns=request.start,
             )
+        if request and (slowness := explain_slowness(self._ledger, failure, request, message)):
+            return slowness
         if request and (doubt := self._find_doubt(failure, request)):
             reason, remedy = doubt
             return FindingCode.RECOVERY_NOT_OBSERVED.finding(
@@ -557,6 +560,8 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
         return (
             f"{subject} was still refused at {time} ({response}), so fewer nodes serve than before"
         )
+    if failure.patience:
+        response += f", and no answer within {format_duration(failure.patience)} without other load"
     return f"{subject} still failed at {time} ({response})"
 
 

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from weaklink.checker.interface import Verdict
 from weaklink.checker.run.prefixes import CheckRequest
 from weaklink.harness import generator as gen
-from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.build.calibration import Calibrator
 from weaklink.harness.build.online_checks import MAX_CHECK_WAIT, OnlineChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.build.state_rounds import make_trial_settings
@@ -42,7 +43,7 @@ from weaklink.harness.interfaces.service_check import (
 from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.pacing import EpisodePacer, VisitResult
-from weaklink.nemesis.episodes.visits import EpisodeVisit, list_visits
+from weaklink.nemesis.episodes.visits import EpisodeVisit, has_one_client, list_visits
 from weaklink.nemesis.episodes.waits import POLL_INTERVAL
 from weaklink.nemesis.recorded.episodes import (
     EPISODE_END_F,
@@ -50,6 +51,7 @@ from weaklink.nemesis.recorded.episodes import (
     EpisodeEnd,
     EpisodeStart,
     FailoverOutcome,
+    Load,
     ReplicaOutcome,
 )
 from weaklink.nemesis.targets import NameKind, list_names
@@ -58,6 +60,7 @@ from weaklink.workloads.watcher import WorkloadWatcher
 
 # Reads that have no rate would overload a small server, if all the many clients sent them at once.
 MAX_PENDING_READS = 6
+MAX_SLOW_CHECKPOINT_TIME = 4 * SECOND  # The newest keys come first, and the final reads have all.
 CHECK_POLL_INTERVAL = 5 * MS  # The check of one visit takes a few of these.
 _REPLICA_OUTCOMES = {
     REPLICAS_SETTLED: ReplicaOutcome.EQUAL,
@@ -92,6 +95,7 @@ class EpisodeStage:
         runner: The script runner of the service check.
         recovery: What decides whether the system has recovered.
         online: Checks the history after each visit, if the workload allows that.
+        calibrates: Whether to fit the load to the system, whose baseline the service check runs.
     """
 
     def __init__(
@@ -100,6 +104,8 @@ class EpisodeStage:
         runner: ScriptRunner,
         recovery: RecoveryChecks,
         online: OnlineChecks | None,
+        *,
+        calibrates: bool = False,
     ) -> None:
         self._built = built
         self._runner = runner
@@ -109,6 +115,14 @@ class EpisodeStage:
         self._has_reached_event_limit = False
         self._gate = WorkloadGate()
         self._observer = ServiceObserver(recovery.report)
+        is_flexible = built.workload.supports_pinned_clients
+        load = ClientLoad(self._gate, recovery.report.homes, is_flexible=is_flexible)
+        self._load = load
+        self._calibrator: Calibrator | None = None
+        if calibrates and recovery.check:
+            self._calibrator = Calibrator(
+                built, runner, recovery.check, recovery.report, self._gate, load
+            )
         short_wait = built.plan.short_waits.failover
         self._pacer = EpisodePacer(
             built.plan,
@@ -116,11 +130,7 @@ class EpisodeStage:
             built.faults,
             self._observer,
             self._is_over,
-            ClientLoad(
-                self._gate,
-                recovery.report.homes,
-                is_flexible=built.workload.supports_pinned_clients,
-            ),
+            load,
             has_missed_failover=short_wait is not None,
             longest_failover=(short_wait or 0) // 2,  # The pacer waits twice as long.
         )
@@ -133,6 +143,11 @@ class EpisodeStage:
         """Return the generator of the stage. `workload` uses only the clients' threads."""
         control = EventTap(self._runner.run(self._run_visits()), self._record_event)
         return GatedWorkload(control, workload, self._gate)
+
+    def prepare(self) -> Script[None]:
+        """Apply the load that the plan asks for, before the baseline."""
+        if self._calibrator:
+            yield from self._calibrator.apply_given_load()
 
     def report_crash(self) -> None:
         """Note that a node has failed, so that the current visit has failed too."""
@@ -150,6 +165,8 @@ class EpisodeStage:
     def _record_event(self, event: Op) -> None:
         self._observer.record(event)
         self._recovery.watcher.record(event)
+        if self._calibrator:
+            self._calibrator.record(event)
         if event.f == EVENT_LIMIT_F and event.process == WATCH:
             self._has_reached_event_limit = True
 
@@ -243,7 +260,9 @@ class EpisodeStage:
     def _run_visit(self, visit: EpisodeVisit) -> Script[EpisodeEnd]:
         result = VisitResult()
         yield record_event(STAGE_F, RunStage.WORKLOAD.value)
-        self._gate.is_open = self._gate.is_listening = True
+        self._gate.is_listening = True
+        load = yield from self._calibrate(visit)
+        self._gate.is_open = True
         yield self._pacer.perform(visit, result), self._continue_until_recovered(), self._close_gate
 
         recovery_time = yield from self._check_service(result.healed_at)
@@ -252,8 +271,7 @@ class EpisodeStage:
             replicas = yield from self._compare_replicas()
             if replicas is not ReplicaOutcome.BEHIND and self._built.workload.checkpoint_reads:
                 reads = self._built.workload.checkpoint_reads()
-                reads = self._recovery.watcher.avoid_stopped_nodes(reads)
-                yield gen.clients(limit_pending(MAX_PENDING_READS, reads))
+                yield self._limit_reads(self._recovery.watcher.avoid_stopped_nodes(reads))
         return EpisodeEnd(
             nodes=result.nodes,
             skipped_faults=tuple(result.skipped_faults),
@@ -264,7 +282,24 @@ class EpisodeStage:
             recovery_time=recovery_time,
             replicas=replicas,
             expired_failure=self._find_expired_failure(),
+            load=load,
         )
+
+    def _limit_reads(self, reads: gen.GeneratorLike) -> gen.Generator:
+        is_optional = self._built.workload.supports_op_list  # No checker depends on the reads.
+        if is_optional and self._load.stretch > 1:
+            reads = gen.time_limit(MAX_SLOW_CHECKPOINT_TIME, reads)
+        if check := self._recovery.check:
+            return check.limit_reads(reads, MAX_PENDING_READS)
+        return gen.clients(limit_pending(MAX_PENDING_READS, reads))
+
+    def _calibrate(self, visit: EpisodeVisit) -> Script[Load | None]:
+        """Fit the load to the system and return it, if this is the first visit that needs it."""
+        calibrator = self._calibrator
+        if calibrator is None or calibrator.chosen or has_one_client(self._built.plan, visit):
+            return None
+        yield from calibrator.calibrate()
+        return calibrator.chosen
 
     def _find_expired_failure(self) -> ServiceFailure | None:
         check = self._recovery.check

@@ -25,12 +25,7 @@ from weaklink.harness.generator.script import (
     record_struct,
     tell_driver,
 )
-from weaklink.harness.generator.work_limits import (
-    back_off,
-    limit_pending,
-    until_event_limit,
-    until_outage,
-)
+from weaklink.harness.generator.work_limits import back_off, until_event_limit, until_outage
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.interfaces.driver import (
@@ -42,6 +37,7 @@ from weaklink.harness.interfaces.driver import (
     DumpStacksCommand,
     select_driver,
 )
+from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.service_check import (
     MAX_CHECKED_KEYS,
@@ -121,6 +117,15 @@ class GeneratorBuilder:
         return has_sequence and self._is_users_program() and not self._has_startup_faults()
 
     @property
+    def _client_timeout(self) -> Nanos:
+        """The timeout of requests that go to an external system in real time, or else 0."""
+        system = self._built.system
+        is_live = self._plan.driver is DriverMode.LIVE
+        if is_live and isinstance(system, ExternalSystem):
+            return system.client_settings.timeout
+        return 0
+
+    @property
     def _delays_workload(self) -> bool:
         """Whether another stage precedes the workload, after which the plan's times begin."""
         return self.has_baseline or (self._plan.wait_until_ready and self._plan.ops is None)
@@ -128,10 +133,6 @@ class GeneratorBuilder:
     def build(self) -> gen.Generator:
         """Return the generator of the whole run."""
         ops, final_reads = _client_generators(self._plan, self._built.workload, self._timeout)
-        # Without a service sequence, clients may wait for each other, as at a barrier.
-        has_sequence = self._built.workload.service_sequence is not None
-        if self._plan.has_episodes and has_sequence and final_reads is not None:
-            final_reads = limit_pending(MAX_PENDING_READS, final_reads)
         check = self._create_service_check()
         ending = self._stop_on_alarm(self._runner.run(self._run_ending(check, final_reads)))
         if self._plan.has_episodes:
@@ -159,7 +160,10 @@ class GeneratorBuilder:
     def _build_episodes(self, ops: gen.Generator, check: ServiceCheck | None) -> gen.Generator:
         """Return the workload with its episodes, each of which ends with its own healing."""
         recovery = RecoveryChecks(self._report, check, self._watcher, self._timeout)
-        stage = EpisodeStage(self._built, self._runner, recovery, self._online)
+        calibrates = self.has_baseline and bool(self._client_timeout)
+        stage = EpisodeStage(
+            self._built, self._runner, recovery, self._online, calibrates=calibrates
+        )
         self._episode_stage = stage
         workload = self._route_requests(self._pin_clients(gen.clients(stage.hurry(ops))))
         return stage.build(back_off(OUTAGE_GAP, workload) if self._runs_processes else workload)
@@ -196,6 +200,8 @@ class GeneratorBuilder:
 
     def _run_baseline(self, check: ServiceCheck | None) -> Script[None]:
         yield self._mark(RunStage.BASELINE)
+        if self._episode_stage:
+            yield from self._episode_stage.prepare()
         if check and self.has_baseline:
             yield from check.run_baseline()
         if self._report.baseline_failure:
@@ -248,7 +254,7 @@ class GeneratorBuilder:
 
         if final_reads is not None and not self._repeats_outage():
             yield gen.sleep(self._choose_final_read_delay(check, started))
-            yield from self._run_final_reads(gen.clients(final_reads))
+            yield from self._run_final_reads(self._limit_final_reads(check, final_reads))
         needs_service_check &= not report.failure
         if check and check.overwrites_values and needs_service_check:
             yield from runner.ask_driver(CompareReplicasCommand(), REPLICAS_COMPARED)
@@ -307,6 +313,13 @@ class GeneratorBuilder:
         quiet_time = self._runner.now - max(check_start, check.last_failure)
         return max(0, plan.final_read_delay - quiet_time)
 
+    def _limit_final_reads(self, check: ServiceCheck | None, reads: gen.Generator) -> gen.Generator:
+        if check is None:  # Without a sequence, clients may wait for each other, as at a barrier.
+            return gen.clients(reads)
+        if self._plan.has_episodes:
+            return check.limit_reads(reads, MAX_PENDING_READS)
+        return check.limit_reads(reads) if self._client_timeout else gen.clients(reads)
+
     def _run_final_reads(self, reads: gen.Generator) -> Script[None]:
         if self._report.failure:  # The system has had its time.
             reads = until_outage(MIN_RECOVERY_TIME, reads)
@@ -363,6 +376,8 @@ class GeneratorBuilder:
             timeout=self._timeout,
             start_timeout=START_TIMEOUT if may_load_data else 0,
             short_waits=self._plan.short_waits,
+            client_timeout=self._client_timeout,
+            has_fixed_timeout=self._plan.sets_timeout,
         )
         return ServiceCheck(self._runner, sequence, settings, self._report)
 

@@ -118,6 +118,9 @@ def tabulate_run(
         merge_findings(findings),
         _list_unfinished(plan, visits),
         ops=len(history.calls),
+        load=next(
+            (each.outcome.load for each in visits if each.outcome and each.outcome.load), None
+        ),
     )
 
 
@@ -168,6 +171,7 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
 
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
     remarks = (
+        f"load: {outcome.load}" if outcome.load and not plan.calibration.timeout else "",
         outcome.missed_effect,
         "" if is_applied else "a fault was not applied",
         _describe_short_wait(plan, outcome),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.generator.base import (
     NOTHING,
     PENDING,
@@ -29,6 +30,7 @@ class WorkloadGate(Struct):
         reserved_threads: The bit mask of the threads that look busy to it.
         max_pending: How many of the clients may have a pending operation.
         quota: How many more operations it may emit. While this is set, `hurry` lifts its rate.
+        slowdown: The factor by which `hurry` otherwise lengthens the gaps between its operations.
     """
 
     is_open: bool = False
@@ -36,6 +38,7 @@ class WorkloadGate(Struct):
     reserved_threads: int = 0
     max_pending: int | None = None
     quota: int | None = None
+    slowdown: float = 1.0
 
     def admits(self, ctx: Context) -> bool:
         """Return whether the workload may emit an operation now."""
@@ -91,6 +94,8 @@ class _Hurried(WrapperGenerator, frozen=True):
         if step is None:
             return None
         result, inner = step
+        if self.gate.slowdown > 1 and type(result) is not Pending:
+            inner = _postpone(inner, ctx.time, self.gate.slowdown)
         return result, self if inner is self.inner else _Hurried(inner, self.gate)
 
 
@@ -100,6 +105,14 @@ def _make_due(source: Generator) -> Generator:
     return replace(source, due=-1) if isinstance(source, PacedGenerator) else source
 
 
+def _postpone(source: Generator, now: Nanos, factor: float) -> Generator:
+    if isinstance(source, BurstGenerator):
+        return replace(source, paced=_postpone(source.paced, now, factor))
+    if isinstance(source, PacedGenerator):
+        return replace(source, due=now + round(factor * source.gaps.item))
+    return source
+
+
 def hurry(gate: WorkloadGate, paced: GeneratorLike) -> Generator:
-    """Emit the ops of a rate-limited generator without their gaps, while `gate` has a quota."""
+    """Emit the ops of a rate-limited generator with the gaps that `gate` asks for."""
     return _Hurried(to_generator(paced), gate)

@@ -83,6 +83,15 @@ class DumpStacksCommand(Struct, frozen=True, gc=False):
     nodes: tuple[NodeId, ...]
 
 
+class ExtendTimeoutsCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to give each later request to an external system at least `timeout`.
+
+    It replaces the previous such command, and has no answer.
+    """
+
+    timeout: Nanos
+
+
 class CompareReplicasCommand(Struct, frozen=True, gc=False):
     """Tells the driver to take the nodes' final states now, before clients overwrite their data.
 
@@ -141,7 +150,17 @@ class RefreshRolesCommand(Struct, frozen=True, gc=False):
     """Tells the live driver to ask for the nodes' roles, and then to answer NODES_INSPECTED."""
 
 
-InspectionCommand = ListFilesCommand | CountMessagesCommand | RefreshRolesCommand
+class MeasureCpuWaitsCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to measure for how long each node's threads have waited for a CPU.
+
+    It answers with the "state" observation NODES_INSPECTED, whose field `observed` has the times
+    that it knows, by node.
+    """
+
+
+InspectionCommand = (
+    ListFilesCommand | CountMessagesCommand | RefreshRolesCommand | MeasureCpuWaitsCommand
+)
 FileSizes = Mapping[str, int]  # In bytes, by the path in a node's data directory.
 
 NODES_INSPECTED = "nodes-inspected"
@@ -161,6 +180,7 @@ DriverCommand = (
     | WakeCommand
     | AwaitReplicasCommand
     | DumpStacksCommand
+    | ExtendTimeoutsCommand
     | CompareReplicasCommand
     | CheckReplicasCommand
     | ReadStatesCommand

@@ -128,6 +128,8 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
         is_intermittent: Whether rounds kept alternating between success and failure.
         serves_new_clients: Whether the round then succeeded with new clients.
         serves_other_keys: Whether it succeeded with another key, but through no node with this one.
+        patience: For how long a last request was awaited, if that was longer than its timeout.
+        starved_nodes: The nodes that mostly waited for a CPU in the meantime.
     """
 
     symptom: ServiceSymptom
@@ -141,6 +143,8 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
     serves_new_clients: bool = False
     serves_other_keys: bool = False
     error: str = ""
+    patience: Nanos = 0
+    starved_nodes: tuple[NodeId, ...] = ()
 
 
 class RecoveryRule(StrEnum):

@@ -15,6 +15,7 @@ _OMITTED_IF_EMPTY = (
     "excluded_episodes",
     "unavailable_episodes",
     "short_waits",
+    "calibration",
     "burst_on_role_change",
     "pinned_clients",
     "route",
@@ -45,6 +46,8 @@ def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     omitted = [key for key in _OMITTED_IF_EMPTY if not getattr(plan, key)]
     omitted += [key for key in _OMITTED_IF_NONE if getattr(plan, key) is None]
+    if plan.has_default_concurrency:  # With the key, the number would be the plan's own.
+        omitted.append("concurrency")
     if plan.fuzz == NO_FUZZ_OPTIONS:
         omitted.append("fuzz")
     if compact:

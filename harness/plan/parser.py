@@ -33,10 +33,12 @@ from weaklink.harness.plan.schema import (
     NO_WORKLOAD,
     PLAN_SECTIONS,
     SERVICES,
+    Calibration,
     ClientsPerNode,
     Plan,
     PlanDocument,
     ScheduledOp,
+    choose_episode_concurrency,
     derive_name,
     is_episodic,
 )
@@ -55,9 +57,6 @@ from weaklink.harness.plan.yaml_source import (
 )
 
 PlanSource = Path | Mapping[str, Any]
-# Episodes need so many clients that some are still free to ask a faulty node, while others wait.
-EPISODE_CLIENTS_PER_NODE = 20
-MAX_EPISODE_CLIENTS = 60
 # The keys that affect how a system starts.
 _SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options"}
 _ENVIRONMENT_VALUE = re.compile(
@@ -455,9 +454,6 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             yield OptionError(("nodes",), message, OptionCode.CONFLICT)
         values["nodes"] = count
 
-    if "concurrency" not in values and any(map(is_episodic, values.get("nemesis", ()))):
-        values["concurrency"] = choose_episode_concurrency(values.get("nodes", DEFAULT_NODES))
-
     if isinstance(values.get("concurrency"), ClientsPerNode):
         clients = values.pop("concurrency") * values.get("nodes", DEFAULT_NODES)
         if clients > MAX_CLIENTS:
@@ -466,10 +462,12 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
         else:
             values["concurrency"] = clients
 
-
-def choose_episode_concurrency(node_count: int) -> int:
-    """Return the default number of clients of a plan with episodes."""
-    return min(EPISODE_CLIENTS_PER_NODE * node_count, MAX_EPISODE_CLIENTS)
+    if any(map(is_episodic, values.get("nemesis", ()))):
+        default = choose_episode_concurrency(values.get("nodes", DEFAULT_NODES))
+        if values.get("concurrency") == default:  # It is the plan's own, so it needs no measuring.
+            calibration = values.get("calibration", Calibration())
+            values["calibration"] = replace(calibration, clients=default)
+        values.setdefault("concurrency", default)
 
 
 def count_service_nodes(services: Any) -> int:

@@ -54,6 +54,9 @@ NO_FAULT = "none"  # The entry with which an episode only runs the clients.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
 DEFAULT_CONCURRENCY = 10
+# Episodes need so many clients that some are still free to ask a faulty node, while others wait.
+EPISODE_CLIENTS_PER_NODE = 20
+MAX_EPISODE_CLIENTS = 60
 
 if TYPE_CHECKING:
     AcceptedGap = str
@@ -348,6 +351,25 @@ class ShortWaits(Options):
         return self.recovery if failure.error in self.errors else None
 
 
+class Calibration(Options, kw_only=False):
+    """The load that suits a program, which a run then need not measure.
+
+    The plan's own `concurrency`, `rate` and `timeout` take precedence.
+
+    Attributes:
+        clients: How many of the clients send requests.
+        rate: The highest number of operations per second.
+        timeout: The shortest time limit of an operation.
+    """
+
+    clients: Annotated[int, Meta(ge=1, le=MAX_CLIENTS)] | None = None
+    rate: _Rate | None = None
+    timeout: PositiveDuration | None = None
+
+    def __bool__(self) -> bool:
+        return self != Calibration()
+
+
 class PinnedClients(Options, kw_only=False):
     """Clients that only use the nodes which faults affect. They are part of `concurrency`.
 
@@ -462,6 +484,8 @@ class PlanDocument(Options, kw_only=False):
             writes this key into a saved plan, and each entry is a gap.
         short_waits: How long to wait for what has already failed on an earlier cluster of the
             test. Weaklink writes this key into the saved plan of each later cluster.
+        calibration: The load that a live run with episodes has chosen for your program. Weaklink
+            writes this key into the saved plan, so that a replay has the same load.
         nemesis_interval: The mean time between faults that do not set a schedule.
         time_limit: How long the workload runs. Episodes all run once, and then repeat until this
             time has passed.
@@ -510,6 +534,7 @@ class PlanDocument(Options, kw_only=False):
     excluded_episodes: Mapping[str, str] = {}
     unavailable_episodes: Mapping[str, str] = {}
     short_waits: ShortWaits = ShortWaits()
+    calibration: Calibration = Calibration()
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
     wait_until_ready: bool = False
@@ -535,6 +560,11 @@ class PlanDocument(Options, kw_only=False):
     driver_options: Mapping[str, Any] = {}
     secrets: OneOrMany[str] = ()
     fuzz: FuzzOptions = NO_FUZZ_OPTIONS
+
+
+def choose_episode_concurrency(node_count: int) -> int:
+    """Return the default number of clients of a plan with episodes."""
+    return min(EPISODE_CLIENTS_PER_NODE * node_count, MAX_EPISODE_CLIENTS)
 
 
 class DisabledCheck(Struct, frozen=True):
@@ -697,6 +727,18 @@ class Plan(PlanDocument):
         if self.rate is None:
             return workload_rate or DEFAULT_RATE
         return self.rate
+
+    @property
+    def has_default_concurrency(self) -> bool:
+        """Whether a plan with episodes has the number of clients that it gets by default."""
+        return self.has_episodes and self.concurrency == choose_episode_concurrency(self.nodes)
+
+    @property
+    def sets_timeout(self) -> bool:
+        """Whether the plan gives the system's operations a `timeout` of its own."""
+        services = self.system.options.get("services")
+        parts = [self.system.options, *(services.values() if isinstance(services, Mapping) else ())]
+        return any(isinstance(part, Mapping) and "timeout" in part for part in parts)
 
     @property
     def has_episodes(self) -> bool:

@@ -81,6 +81,30 @@ class FailureAttribution(Struct, frozen=True):
     reason: str
 
 
+_CHECK_LIMIT_CAUSE = FailureAttribution(
+    MACHINE,
+    "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, or "
+    "use fewer clients per key.",
+)
+# The codes of unknown verdicts that name their cause, in the order of precedence.
+_UNKNOWN_CAUSES: Mapping[FindingCode | GapCode, FailureAttribution] = {
+    FindingCode.MACHINE_SATURATED: FailureAttribution(
+        MACHINE, "Its CPUs were saturated, so the nodes could not run."
+    ),
+    FindingCode.CLUSTER_OVERLOADED: FailureAttribution(
+        PLAN, "Its load may be more than the system can serve."
+    ),
+    FindingCode.TIME_LIMIT: _CHECK_LIMIT_CAUSE,
+    FindingCode.MEMORY_LIMIT: _CHECK_LIMIT_CAUSE,
+    GapCode.MEMBER_EXIT_UNEXPLAINED: FailureAttribution(
+        SYSTEM, "A node exited, but may have done so on purpose. Look for the reason in its log."
+    ),
+    FindingCode.NOTHING_CHECKED: FailureAttribution(
+        PLAN, "The plan does not say which results are correct."
+    ),
+}
+
+
 def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:
     """Return whether an error shows that the machine ran out of space, memory, files or ports.
 
@@ -283,19 +307,9 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         return FailureAttribution(
             MACHINE, "Something outside the system disturbed the run. Run it again."
         )
-    if outcome.has_code(FindingCode.TIME_LIMIT, FindingCode.MEMORY_LIMIT):
-        return FailureAttribution(
-            MACHINE,
-            "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, or "
-            "use fewer clients per key.",
-        )
-    if outcome.has_code(GapCode.MEMBER_EXIT_UNEXPLAINED):
-        return FailureAttribution(
-            SYSTEM,
-            "A node exited, but may have done so on purpose. Look for the reason in its log.",
-        )
-    if outcome.has_code(FindingCode.NOTHING_CHECKED):
-        return FailureAttribution(PLAN, "The plan does not say which results are correct.")
+    for code, attribution in _UNKNOWN_CAUSES.items():
+        if outcome.has_code(code):
+            return attribution
     if check_name == "faults-applied":
         return FailureAttribution(
             PLAN, "A fault had no effect, so the run did not test what the plan describes."

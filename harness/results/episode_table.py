@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from weaklink.checker.interface import Verdict, worst_verdict
 from weaklink.checker.proof.symptoms import Promise, Symptom
 from weaklink.harness.base.durations import Nanos
+from weaklink.nemesis.recorded.episodes import Load
 
 
 class EpisodeCell(Struct, frozen=True, omit_defaults=True):
@@ -48,7 +49,7 @@ class EpisodeRow(Struct, frozen=True):
         cells: The verdict on each promise that the episode tested.
         visits: What it visited, such as "leader (n2)", without repetitions.
         duration_ns: How long the visits took together, on the runs' clocks.
-        remarks: Why it tested less than it was meant to.
+        remarks: Why it tested less than it was meant to, or which load it chose.
         is_applied: Whether it applied each fault that the plan demands.
     """
 
@@ -147,6 +148,7 @@ class EpisodeTable(Struct, frozen=True):
         ops: The number of client operations in all of them.
         duration_s: The wall-clock duration of the test, if it had several runs.
         main_run: The name of the directory of the test's main run, if that is another run.
+        load: What the first calibration chose, if there was one.
     """
 
     rows: tuple[EpisodeRow, ...] = ()
@@ -156,6 +158,7 @@ class EpisodeTable(Struct, frozen=True):
     ops: int = 0
     duration_s: float | None = None
     main_run: str = ""
+    load: Load | None = None
 
     def __bool__(self) -> bool:
         return bool(self.rows or self.findings or self.unfinished)
@@ -207,6 +210,7 @@ def merge_tables(tables: Sequence[EpisodeTable], unfinished: Iterable[str]) -> E
         tuple(dict.fromkeys(unfinished)),
         tuple(run for table in tables for run in table.runs),
         sum(table.ops for table in tables),
+        load=next((table.load for table in tables if table.load), None),
     )
 
 

@@ -72,6 +72,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
             )
             result = replace(result, file_kinds=kinds)
         result = saver.locate_findings(saver.open_after_run(run, result))
+        saver.save_load(result.episode_table.load)
         if options.on_table and result.episode_table:
             options.on_table(result.episode_table)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -21,15 +22,18 @@ from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check.accepted_failures import list_violation_signatures
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.interfaces.driver_kind import DriverCapabilities, DriverKind
+from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.recording.focus import choose_watched_focus
 from weaklink.harness.report.extensions import get_report_extension
+from weaklink.harness.results.atomic_files import write_atomic
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.circumstances import is_listed
 from weaklink.harness.results.job_status import stamp_run
 from weaklink.harness.results.node_logs import write_node_logs
 from weaklink.harness.results.repro_command import format_replay_command, format_report_command
 from weaklink.harness.results.run_directory import (
+    PLAN_FILE,
     RunDirectory,
     create_run_directory,
     discard_run,
@@ -39,6 +43,8 @@ from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.driving import save_history
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.recording_hint import find_recording_hint
+from weaklink.harness.run.series import keep_load
+from weaklink.nemesis.recorded.episodes import Load
 
 
 class RunSaver:
@@ -84,6 +90,13 @@ class RunSaver:
             message = f"the run could not be saved: {error}"
             return _with_notes(result, RunNote(NoteCode.RESULTS_NOT_SAVED, message))
         return result
+
+    def save_load(self, load: Load | None) -> None:
+        """Write the load that the run has chosen into its saved plan."""
+        if self.directory and load:
+            text = dump_saved_plan(keep_load(self._plan, load), self._options.command)
+            with suppress(OSError):  # Saving the results reports that.
+                write_atomic(self.directory.path / PLAN_FILE, text)
 
     def locate_findings(self, result: RunResult) -> RunResult:
         """Return `result` with the run's directory and a command in each finding of its table."""

@@ -22,11 +22,16 @@ from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
 from weaklink.harness.interfaces.service_check import ServiceSymptom, Wait
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import NO_FAULT, Plan, ShortWaits
+from weaklink.harness.plan.schema import Calibration, Plan, ShortWaits
 from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.run_result import RunResult
-from weaklink.nemesis.episodes.visits import EpisodeVisit, group_episodes, keep_visits, list_visits
-from weaklink.nemesis.recorded.episodes import EpisodeEnd, ReplicaOutcome
+from weaklink.nemesis.episodes.visits import EpisodeVisit, (
+    group_episodes,
+    has_one_client,
+    keep_visits,
+    list_visits,
+)
+from weaklink.nemesis.recorded.episodes import EpisodeEnd, Load, ReplicaOutcome
 
 MIN_SHORT_WAIT = 2 * SECOND  # It outlasts most elections, and two timeouts of a default client.
 SHORT_WAIT_FACTOR = 2  # A short wait is this multiple of the slowest success in the test so far.
@@ -103,6 +108,13 @@ def _list_shared_visits(visits: list[EpisodeVisit]) -> list[EpisodeVisit]:
     return list(takewhile(lambda visit: not visit.is_final, visits)) or visits[:1]
 
 
+def keep_load(plan: Plan, load: Load | None) -> Plan:
+    """Return a plan that has the load which a run of `plan` has chosen, if any."""
+    if load is None:
+        return plan
+    return replace(plan, calibration=Calibration(load.clients, load.rate, load.timeout))
+
+
 def plan_next_run(
     plan: Plan, system: System, result: RunResult, earlier: EpisodeTable
 ) -> Plan | None:
@@ -129,7 +141,7 @@ def plan_next_run(
     remaining = visits[min(last.header.number, shared_count) :]
     if outcome and outcome.leaves_damage and remaining:
         failed = visits[(last.header.number - 1) % shared_count]
-        if outcome.recovery_time is None and _has_one_client(plan, failed):
+        if outcome.recovery_time is None and has_one_client(plan, failed):
             return None  # The system does not work at all.
         if _had_short_wait(outcome, plan.short_waits):
             # The episode has its verdict, and each further visit would cost a cluster and a wait.
@@ -139,16 +151,11 @@ def plan_next_run(
         # The test has met or missed these, and each of its last runs is too brief to meet them.
         thresholds = replace(thresholds, min_ok_ops=0, reads_per_node=0)
     return replace(
-        keep_visits(plan, system, remaining),
+        keep_visits(keep_load(plan, earlier.load), system, remaining),
         thresholds=thresholds,
         time_limit=min(plan.time_limit, LATER_TIME_LIMIT),
         short_waits=_shorten_waits(plan.short_waits, outcome, earlier),
     )
-
-
-def _has_one_client(plan: Plan, visit: EpisodeVisit) -> bool:
-    faults = [plan.nemesis[index] for index in visit.entries]
-    return all(fault.name == NO_FAULT and fault.options.get("concurrency") == 1 for fault in faults)
 
 
 def _had_short_wait(outcome: EpisodeEnd, waits: ShortWaits) -> bool:

@@ -212,6 +212,7 @@ class EpisodePacer:
         self._load.limit(options.concurrency or None)
         yield from self._await_service(self._outages.service_timeout)
         duration = self._scale(options.duration, options.failovers or None)
+        duration = round(duration * self._load.stretch)
         if options.concurrency:
             yield gen.sleep(duration)
         else:
@@ -375,6 +376,8 @@ class EpisodePacer:
         if part.awaits and self._can_inspect:
             yield from self._await_effect(part.awaits, nodes, duration, result)
             return
+        if part.failovers is None:
+            duration = round(duration * self._load.stretch)
         yield from self._hold(duration)
         if awaits_failover and result.failover_time is not None:
             yield from self._hold_for_other_keys(duration)

@@ -13,7 +13,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.stdio_node import StdioSystem
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import STANDARD_TEST, ComponentSpec, Plan, is_episodic
+from weaklink.harness.plan.schema import NO_FAULT, STANDARD_TEST, ComponentSpec, Plan, is_episodic
 from weaklink.nemesis.catalog import get_fault_type
 from weaklink.nemesis.runtime.triggers import END_SUFFIX, START_KEYS
 from weaklink.nemesis.schedule.package import EpisodeSchedule, NemesisPackage
@@ -114,6 +114,12 @@ def group_episodes(faults: Sequence[ComponentSpec]) -> list[tuple[str, tuple[int
     """Return the name of each episode, with the positions of its faults."""
     by_name = groupby(range(len(faults)), lambda index: faults[index].options.get("episode"))
     return [(str(name), tuple(entries)) for name, entries in by_name if name is not None]
+
+
+def has_one_client(plan: Plan, visit: EpisodeVisit) -> bool:
+    """Return whether a visit has no fault, and sends one request at a time."""
+    faults = [plan.nemesis[index] for index in visit.entries]
+    return all(fault.name == NO_FAULT and fault.options.get("concurrency") == 1 for fault in faults)
 
 
 def has_own_targets(fault: ComponentSpec) -> bool:

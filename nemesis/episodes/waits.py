@@ -20,7 +20,6 @@ from weaklink.nemesis.episodes.load import ALL, ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
 
 POLL_INTERVAL = 10 * MS
-VOLLEY_SIZE = 12  # Several requests for each node and key, but too few to overload a small server.
 VOLLEY_INTERVAL = 30 * MS  # Unless the plan has a `rate`, which the volleys then keep on average.
 BRIEF_VOLLEYS = 3  # As many requests as `BRIEF_RUN` has at the default rate.
 BRIEF_RUN = 300 * MS
@@ -67,7 +66,7 @@ class Waits:
             return
         deadline = self._runner.now + BRIEF_RUN
         for _ in range(BRIEF_VOLLEYS):
-            self._load.send_volley(VOLLEY_SIZE)
+            self._send_volley()
             yield gen.sleep(POLL_INTERVAL)
             yield from self.until(self._has_room, deadline - self._runner.now)
         self._load.end_volleys()
@@ -77,11 +76,12 @@ class Waits:
         if self._rate == UNLIMITED_RATE or not self._load.is_flexible:
             yield gen.sleep(duration)
             return
-        interval = round(VOLLEY_SIZE * SECOND / self._rate) if self._rate else VOLLEY_INTERVAL
+        size = self._load.volley_size
+        interval = round(size * SECOND / self._rate) if self._rate else VOLLEY_INTERVAL
         deadline = self._runner.now + duration
         while self._is_before(deadline):
             if self._has_room():
-                self._load.send_volley(VOLLEY_SIZE)
+                self._send_volley()
             yield gen.sleep(interval)
         self._load.end_volleys()
 
@@ -90,7 +90,7 @@ class Waits:
         changes = FileChanges()
         start = self._runner.now
         if self._may_hurry:  # A system that writes in batches then has a long one.
-            self._load.send_volley(VOLLEY_SIZE)
+            self._send_volley()
             yield gen.sleep(POLL_INTERVAL)
             self._load.end_volleys()
         while self._is_before(start + timeout):
@@ -116,7 +116,7 @@ class Waits:
             if changes.snapshot_count >= SNAPSHOTS_NEEDED:
                 break
             if self._may_hurry and self._has_room():
-                self._load.send_volley(VOLLEY_SIZE)
+                self._send_volley()
             yield gen.sleep(POLL_INTERVAL)
         self._load.end_volleys()
         self._load.reserve({})
@@ -135,9 +135,12 @@ class Waits:
         answer = yield from self._runner.ask_driver(ListFilesCommand(tuple(nodes)), NODES_INSPECTED)
         changes.record(answer.time, answer.observed)
 
+    def _send_volley(self) -> None:
+        self._load.send_volley(self._load.volley_size)
+
     def _has_room(self) -> bool:
         """Return whether the system has answered most of the previous volley."""
-        return self._observer.pending_count <= VOLLEY_SIZE // 2
+        return self._observer.pending_count <= self._load.volley_size // 2
 
     def _is_before(self, deadline: Nanos) -> bool:
         return self._runner.now < deadline and not self._is_over()

@@ -9,7 +9,8 @@ from typing import TypeVar
 
 from msgspec import Struct, ValidationError, convert
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.service_check import ServiceFailure
@@ -75,6 +76,25 @@ class ReplicaOutcome(StrEnum):
     NOT_COMPARED = "not-compared"
 
 
+class Load(Struct, frozen=True):
+    """What the clients of a live test ask of a program.
+
+    Attributes:
+        clients: How many of them send requests.
+        rate: Their requests per second, or None if that is unlimited.
+        timeout: For how long each waits for an answer, in nanoseconds.
+    """
+
+    clients: int
+    rate: float | None
+    timeout: Nanos
+
+    def __str__(self) -> str:
+        clients = pluralize(self.clients, "client")
+        rate = "no limit to the rate" if self.rate is None else f"{self.rate:g} requests a second"
+        return f"{clients}, {rate}, timeout {format_duration(self.timeout)}"
+
+
 class EpisodeEnd(Struct, frozen=True, kw_only=True):
     """How an episode went. Times are in nanoseconds.
 
@@ -89,6 +109,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
         missed_effect: What its faults were meant to bring about but did not, as a phrase.
         expired_failure: What still failed when the time of the service check ran out, if it did.
         is_checked: Whether the workload's checks have found the history valid up to here.
+        load: What calibration chose, if that happened in this visit.
     """
 
     nodes: tuple[NodeId, ...]
@@ -101,6 +122,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
     missed_effect: str = ""
     expired_failure: ServiceFailure | None = None
     is_checked: bool = False
+    load: Load | None = None
 
     @property
     def leaves_damage(self) -> bool:

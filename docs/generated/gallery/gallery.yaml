@@ -782,6 +782,7 @@ codes_without_graph:
   - baseline-failed
   - recovered-late
   - recovery-not-observed
+  - machine-saturated
   - outage-after-corruption
   - replicas-diverged
   - state-differs

@@ -25,6 +25,7 @@ from weaklink.harness.drivers.live.capture.writer import (
     TIMER,
     CaptureWriter,
 )
+from weaklink.harness.drivers.live.client_timeouts import TimeoutExtensions
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import MonotonicClock, NamedTimers
 from weaklink.harness.drivers.live.links.connections import (
     FrameCodec,
@@ -42,6 +43,7 @@ from weaklink.harness.interfaces.external_system import (
     format_client_error,
 )
 from weaklink.harness.interfaces.gateway_client import (
+    TIMEOUT_TIMER,
     GatewayCancel,
     GatewayObservation,
     GatewayRequest,
@@ -67,9 +69,14 @@ CLOSE_TIMEOUT_S = 2.0  # For a library client to close.
 
 
 class LiveClient:
-    """A client's state machine and timers. With pipelining, several processes share one."""
+    """A client's state machine and timers. With pipelining, several processes share one.
 
-    __slots__ = ("name", "state_machine", "timers")
+    Attributes:
+        invoked_at: When its latest operation began.
+        extra_time: What that operation gets in addition to its timeout.
+    """
+
+    __slots__ = ("extra_time", "invoked_at", "name", "state_machine", "timers")
 
     def __init__(
         self, name: NodeId, state_machine: ClientStateMachine, timers: NamedTimers
@@ -77,6 +84,8 @@ class LiveClient:
         self.name = name
         self.state_machine = state_machine
         self.timers = timers
+        self.invoked_at: Nanos = 0
+        self.extra_time: Nanos = 0
 
 
 class LiveClientPool:
@@ -110,6 +119,8 @@ class LiveClientPool:
         # For every admin client so far, the completion of its latest operation.
         self._admin_completions: dict[NodeId, asyncio.Future[Op]] = {}
         self.tail_queries: list[Nanos] = []  # The time of each ASKED_TAIL report.
+        self.timeouts = TimeoutExtensions(0)
+        self._is_external = False
         self._capture: CaptureWriter | None = None
         # The history index of each process's pending invocation, if there is a capture.
         self._pending_indices: dict[object, int] = {}
@@ -128,6 +139,8 @@ class LiveClientPool:
             for node in addresses
         }
         self._connections.update(gateways)
+        self.timeouts = TimeoutExtensions(provider.client_settings.timeout)
+        self._is_external = True
         if provider.client_settings.slow_start:
             nodes = self._config.system.nodes
             count = self._config.concurrency // self._config.pipeline
@@ -196,7 +209,10 @@ class LiveClientPool:
         if self._capture:
             self._pending_indices[op.process] = op.index
             step = self._capture.append(INVOKE, 0, client_id, "", 0, op.index)
-        self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()), step)
+        client.invoked_at = self._clock.now()
+        if self._is_external:
+            client.extra_time = self.timeouts.find_extra_time(op)
+        self._apply_effects(client, client.state_machine.invoke(op, client.invoked_at), step)
 
     async def invoke_admin_op(self, op: Op, home_node: NodeId) -> Op:
         """Run an administrative operation on a dedicated client, and return its completion.
@@ -289,7 +305,8 @@ class LiveClientPool:
                 elif connection is not None:
                     connection.send(client.name, effect.message)
             elif isinstance(effect, SetTimer):
-                client.timers.set(effect.name, effect.delay)
+                extra_time = client.extra_time if effect.name == TIMEOUT_TIMER else 0
+                client.timers.set(effect.name, effect.delay + extra_time)
             elif isinstance(effect, CancelTimer):
                 client.timers.cancel(effect.name)
             elif isinstance(effect, (CompleteOp, RecordObservation)):
@@ -316,6 +333,7 @@ class LiveClientPool:
                 if self._capture:
                     index = self._pending_indices.pop(effect.op.process, None)
                     self._capture.append(COMPLETE, step, client.name, "", 0, index)
+                self.timeouts.record(effect.op, self._clock.now() - client.invoked_at)
                 if effect.op.type == INFO and self._config.pipeline == 1:
                     self._retire_client(client, has_crashed=effect.op.error == CLIENT_DIED)
                 self._on_completion(effect.op)

@@ -50,12 +50,15 @@ from weaklink.harness.interfaces.driver import (
     DriverResult,
     DriverStatus,
     DumpStacksCommand,
+    ExtendTimeoutsCommand,
     InjectCommand,
     InspectionCommand,
     InterpreterPort,
     InvokeCommand,
     ListFilesCommand,
+    MeasureCpuWaitsCommand,
     ReadStatesCommand,
+    StopCommand,
     WakeCommand,
 )
 from weaklink.harness.interfaces.driver_kind import DriverKind
@@ -286,22 +289,29 @@ class LiveRun:
         elif isinstance(command, InjectCommand):
             self._cluster.file_watcher.on_invocation(command.op)
             self._spawn_injection(self._submit(command.op))
-        elif isinstance(command, AwaitReplicasCommand):
-            self._spawn_injection(self._await_replicas())
         elif isinstance(command, DumpStacksCommand):
             self._cluster.hung_nodes.update(command.nodes)
-        elif isinstance(command, CompareReplicasCommand):
-            self._spawn_injection(self._compare_replicas())
-        elif isinstance(command, CheckReplicasCommand):
-            self._spawn_injection(self._check_replicas(command.allowed_lag))
-        elif isinstance(command, ReadStatesCommand):
-            self._spawn_injection(self._read_states())
-        elif isinstance(command, CheckHealthCommand):
-            self._spawn_injection(self._check_health())
-        elif isinstance(command, InspectionCommand):
-            self._spawn_injection(self._inspect_nodes(command))
-        else:
+        elif isinstance(command, ExtendTimeoutsCommand):
+            self._environment.clients.timeouts.min_timeout = command.timeout
+        elif isinstance(command, StopCommand):
             self._finished.set_result(None)
+        else:
+            self._spawn_injection(self._answer(command))
+
+    def _answer(self, command: DriverCommand) -> Coroutine[Any, Any, None]:
+        """Return the work that answers a question about the nodes."""
+        if isinstance(command, AwaitReplicasCommand):
+            return self._await_replicas()
+        if isinstance(command, CompareReplicasCommand):
+            return self._compare_replicas()
+        if isinstance(command, CheckReplicasCommand):
+            return self._check_replicas(command.allowed_lag)
+        if isinstance(command, ReadStatesCommand):
+            return self._read_states()
+        if isinstance(command, CheckHealthCommand):
+            return self._check_health()
+        assert isinstance(command, InspectionCommand)
+        return self._inspect_nodes(command)
 
     def _on_completion(self, op: Op) -> None:
         """Report a completed operation to the generator interpreter, and execute its commands."""
@@ -349,6 +359,8 @@ class LiveRun:
             observed = await self._cluster.list_files(command.nodes)
         elif isinstance(command, CountMessagesCommand):
             observed = await self._cluster.count_messages()
+        elif isinstance(command, MeasureCpuWaitsCommand):
+            observed = await self._cluster.measure_cpu_waits()
         else:
             await self._cluster.refresh_roles()
         self._on_observation(observation("state", NODES_INSPECTED, observed=observed))

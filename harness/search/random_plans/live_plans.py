@@ -18,13 +18,13 @@ from weaklink.harness.build.plan_builder import PlanBuilder
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
-from weaklink.harness.plan.parser import choose_episode_concurrency
 from weaklink.harness.plan.schema import (
     DEFAULT_CONCURRENCY,
     DEFAULT_RATE,
     STANDARD_TEST,
     ComponentSpec,
     Plan,
+    choose_episode_concurrency,
 )
 from weaklink.harness.search.random_plans import live_episodes as episodes
 from weaklink.harness.search.random_plans.cluster_config import (

@@ -41,6 +41,7 @@ from weaklink.harness.drivers.live.nodes.trigger_poller import poll_triggers
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.host import NativeProcess, ProcessHandle
 from weaklink.harness.drivers.live.platforms.placement import Placement, RunSetup
+from weaklink.harness.drivers.live.processes import process_tree
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import FileSizes
@@ -266,6 +267,16 @@ class LiveCluster(ABC):
                     pid = member.process.pid
                     packets[node] = await member.host.call(host_files.count_packets, pid)
         return packets
+
+    async def measure_cpu_waits(self) -> dict[NodeId, Nanos]:
+        """Return for how long the threads of each running node have waited for a CPU."""
+        waits = {}
+        for node, member in self._nodes.items():
+            if member.process:
+                with suppress(InfrastructureError):
+                    pid = member.process.pid
+                    waits[node] = await member.host.call(process_tree.measure_cpu_wait, pid)
+        return waits
 
     async def capture_final_states(self) -> None:
         """Take the states that `collect_final_states` returns, although the run continues."""

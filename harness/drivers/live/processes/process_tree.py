@@ -68,6 +68,19 @@ def list_tree(pid: int) -> list[int]:
     return list(_TreeScanner([(pid, "")]).scan())
 
 
+def measure_cpu_wait(pid: int) -> int:
+    """Return the nanoseconds for which the threads of a tree could have run, but had no CPU.
+
+    Only Linux reports that. Elsewhere, the result is 0.
+    """
+    total = 0
+    for member in list_tree(pid):
+        for thread in _list_threads(member):
+            if columns := _read_proc_file(f"/proc/{member}/task/{thread}/schedstat").split():
+                total += int(columns[1])
+    return total
+
+
 def stop_trees(roots: Collection[TreeRoot]) -> None:
     """Stop these process trees with SIGSTOP, and wait until all their threads have stopped.
 

@@ -1,0 +1,108 @@
+"""Run the generator of a live plan in virtual time, against a register store with a queue."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any
+
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.generators import GeneratorBuilder
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op, fail, info, observation, ok
+from weaklink.harness.interfaces import driver
+
+CLIENT = {"read": {"get": "/{key}"}, "write": {"put": "/{key}/{value}"}}
+ONE_CLIENT = {"episode": "alone", "fault": "none", "duration": "300ms", "concurrency": 1}
+MANY_CLIENTS = {"episode": "together", "fault": "none", "duration": "2s"}
+
+
+@dataclass
+class QueueingServer:
+    """Serves requests in order, also those whose clients have given up.
+
+    Attributes:
+        service_time: Returns how long a request that arrives at some time keeps a worker busy.
+        workers: How many requests it handles at once.
+        hangs_at: The number of pending requests at which it stops for good.
+        cpu_wait_share: The share of the time for which its nodes report waiting for a CPU.
+    """
+
+    service_time: Callable[[Nanos], Nanos] = lambda now: MS
+    workers: int = 1
+    hangs_at: int | None = None
+    cpu_wait_share: float = 0.0
+    _ends: list[Nanos] = field(default_factory=list)
+    _values: dict[Any, Any] = field(default_factory=dict)
+    _is_hung: bool = False
+
+    def accept(self, op: Op, now: Nanos) -> tuple[float, Op]:
+        """Return when a request will be answered, and how."""
+        self._ends = sorted(end for end in self._ends if end > now)
+        self._is_hung |= len(self._ends) + 1 == self.hangs_at
+        if self._is_hung:
+            return float("inf"), op
+        start = self._ends[-self.workers] if len(self._ends) >= self.workers else now
+        self._ends.append(start + self.service_time(now))
+        if op.f == "write":
+            self._values[op.key] = op.value
+        return self._ends[-1], ok(op, self._values.get(op.key))
+
+
+def make_plan(timeout: str = "", **keys: Any) -> dict[str, Any]:
+    """Return the plan of a program that is never started."""
+    system = {"command": ["true", "{client}"], "client": {"http": CLIENT}}
+    if timeout:
+        system["timeout"] = timeout
+    return {"name": "queue", "system": system, "driver": "live", "workload": "register", **keys}
+
+
+def run_against(server: QueueingServer, plan: Any) -> History:
+    """Return the history of a plan without faults."""
+    built = load_built_plan(plan)
+    ops: list[Op] = []
+    generator = GeneratorBuilder(built, None).build()
+    interpreter = Interpreter(generator, built.plan.concurrency, ops.append)
+    queue: list[tuple[Nanos, int, Op | None]] = []
+    sequence = count()
+    now = wake_time = min_timeout = 0
+    commands = interpreter.start(now)
+    while not any(isinstance(command, driver.StopCommand) for command in commands):
+        for command in commands:
+            if isinstance(command, driver.WakeCommand):
+                wake_time = command.time
+                heapq.heappush(queue, (wake_time, next(sequence), None))
+            elif isinstance(command, driver.ExtendTimeoutsCommand):
+                min_timeout = command.timeout
+            elif isinstance(command, driver.InvokeCommand):
+                deadline = now + max(min_timeout, built.system.client_settings.timeout)
+                end, completion = server.accept(command.op, now)
+                if end > deadline:
+                    completion = (fail if command.op.f == "read" else info)(command.op, "timeout")
+                heapq.heappush(queue, (min(end, deadline), next(sequence), completion))
+            elif answer := _answer(command, {"n1": server.cpu_wait_share * now}):
+                heapq.heappush(queue, (now, next(sequence), answer))
+        now, _, op = heapq.heappop(queue)
+        assert now < 600 * SECOND, "the run does not end"
+        if op is None:
+            commands = interpreter.on_wake(now) if now == wake_time else ()
+        elif op.is_client:
+            commands = interpreter.on_completion(op, now)
+        else:
+            commands = interpreter.on_observation(op, now)
+    return History(ops)
+
+
+def _answer(command: Any, cpu_waits: dict[str, float]) -> Op | None:
+    if isinstance(command, driver.MeasureCpuWaitsCommand):
+        return observation("state", driver.NODES_INSPECTED, observed=cpu_waits)
+    if isinstance(command, driver.CheckHealthCommand):
+        return observation("state", driver.HEALTH_CHECKED, observed={})
+    if isinstance(command, driver.CompareReplicasCommand):
+        return observation("state", driver.REPLICAS_COMPARED)
+    assert isinstance(command, driver.DumpStacksCommand), command
+    return None

@@ -1,0 +1,51 @@
+"""A live system that is only slow never fails the service check, and one that hangs does."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.fakes.queueing_server import QueueingServer, make_plan, run_against
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.availability import AvailabilityChecker
+from weaklink.harness.base.durations import MS, SECOND
+
+
+def judge(server: QueueingServer, **keys: Any) -> tuple[str, list[str]]:
+    history = run_against(server, make_plan(**{"time_limit": "2s", "rate": 50} | keys))
+    result = AvailabilityChecker().check(history, UnlimitedBudget())
+    return result.verdict, [finding.code for finding in result.findings]
+
+
+@pytest.mark.parametrize("timeout", ["", "1s"])
+def test_system_that_has_become_slower_than_its_timeout_has_recovered(timeout: str) -> None:
+    server = QueueingServer(lambda now: 2 * SECOND if now > 2 * SECOND else MS, workers=100)
+    assert judge(server, timeout=timeout) == ("valid", [])
+
+
+@pytest.mark.parametrize(
+    ("timeout", "result"), [("", ("valid", [])), ("1s", ("unknown", ["baseline-failed"]))]
+)
+def test_baseline_waits_for_a_slow_system_unless_the_plan_has_a_timeout(
+    timeout: str, result: tuple[str, list[str]]
+) -> None:
+    assert judge(QueueingServer(lambda now: 1500 * MS, workers=100), timeout=timeout) == result
+
+
+@pytest.mark.parametrize("time_limit", ["1s", "3s", "4s", "5s", "10s"])
+def test_backlog_of_the_tests_own_load_is_never_a_failure(time_limit: str) -> None:
+    server = QueueingServer(lambda now: 250 * MS)
+    result = judge(server, concurrency=50, time_limit=time_limit)
+    assert result in [("valid", []), ("unknown", ["cluster-overloaded"])]
+
+
+@pytest.mark.parametrize(
+    ("cpu_wait_share", "result"),
+    [(0.1, ("invalid", ["service-stopped"])), (0.9, ("unknown", ["machine-saturated"]))],
+)
+def test_hang_fails_unless_the_nodes_had_no_cpu(
+    cpu_wait_share: float, result: tuple[str, list[str]]
+) -> None:
+    server = QueueingServer(lambda now: 15 * MS, hangs_at=3, cpu_wait_share=cpu_wait_share)
+    assert judge(server, time_limit="10s") == result
