@@ -25,7 +25,8 @@ from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Calibration, Plan, ShortWaits
 from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.run_result import RunResult
-from weaklink.nemesis.episodes.visits import EpisodeVisit, (
+from weaklink.nemesis.episodes.visits import (
+    EpisodeVisit,
     group_episodes,
     has_one_client,
     keep_visits,
