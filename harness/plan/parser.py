@@ -463,7 +463,7 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             values["concurrency"] = clients
 
     if any(map(is_episodic, values.get("nemesis", ()))):
-        default = choose_episode_concurrency(values.get("nodes", DEFAULT_NODES))
+        default = choose_episode_concurrency(values["system"], values.get("nodes", DEFAULT_NODES))
         if values.get("concurrency") == default:  # It is the plan's own, so it needs no measuring.
             calibration = values.get("calibration", Calibration())
             values["calibration"] = replace(calibration, clients=default)

@@ -57,6 +57,9 @@ DEFAULT_CONCURRENCY = 10
 # Episodes need so many clients that some are still free to ask a faulty node, while others wait.
 EPISODE_CLIENTS_PER_NODE = 20
 MAX_EPISODE_CLIENTS = 60
+# Each copy of a client program is a process, and may be a whole JVM.
+CLIENT_PROGRAMS_PER_NODE = 4
+MAX_CLIENT_PROGRAMS = 12
 
 if TYPE_CHECKING:
     AcceptedGap = str
@@ -562,9 +565,21 @@ class PlanDocument(Options, kw_only=False):
     fuzz: FuzzOptions = NO_FUZZ_OPTIONS
 
 
-def choose_episode_concurrency(node_count: int) -> int:
+def choose_episode_concurrency(system: ComponentSpec, node_count: int) -> int:
     """Return the default number of clients of a plan with episodes."""
+    if _has_client_program(system.options):
+        return min(CLIENT_PROGRAMS_PER_NODE * node_count, MAX_CLIENT_PROGRAMS)
     return min(EPISODE_CLIENTS_PER_NODE * node_count, MAX_EPISODE_CLIENTS)
+
+
+def _has_client_program(options: object) -> bool:
+    """Return whether a program, or any of several services, has `client.command`."""
+    match options:
+        case {"client": {"command": [_, *_]}}:
+            return True
+        case {"services": Mapping() as services}:
+            return any(map(_has_client_program, services.values()))
+    return False
 
 
 class DisabledCheck(Struct, frozen=True):
@@ -731,7 +746,8 @@ class Plan(PlanDocument):
     @property
     def has_default_concurrency(self) -> bool:
         """Whether a plan with episodes has the number of clients that it gets by default."""
-        return self.has_episodes and self.concurrency == choose_episode_concurrency(self.nodes)
+        default = choose_episode_concurrency(self.system, self.nodes)
+        return self.has_episodes and self.concurrency == default
 
     @property
     def sets_timeout(self) -> bool:

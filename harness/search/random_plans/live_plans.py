@@ -104,7 +104,8 @@ def generate_standard_test(plan: Plan, base: Plan, turn: int) -> Plan | None:
             if task in base.fuzz.excluded_features:
                 excluded[MAINTENANCE.name] = base.fuzz.excluded_features[task]
     if base.concurrency == DEFAULT_CONCURRENCY:
-        current = try_changes(current, concurrency=choose_episode_concurrency(plan.nodes))
+        concurrency = choose_episode_concurrency(plan.system, plan.nodes)
+        current = try_changes(current, concurrency=concurrency)
     standard = try_changes(
         current,
         nemesis=(ComponentSpec(STANDARD_TEST),),

@@ -237,6 +237,17 @@ def test_episodes_get_many_clients_unless_the_plan_says_otherwise() -> None:
     assert load(concurrency=5).concurrency == 5
 
 
+def test_episodes_run_few_copies_of_a_client_program() -> None:
+    client = {"command": ["java", "Client"], "operations": ["read", "write"]}
+    program = {"command": ["store", "{client}"], "client": client}
+    counts = [load(program, driver="live", nodes=nodes).concurrency for nodes in (1, 3, 9)]
+    assert counts == [4, 12, 12]
+    services = {"services": {"store": program | {"replicas": 2}}}
+    assert load(services, driver="live").concurrency == 8
+    assert load(program, driver="live", concurrency="20n").concurrency == 60
+    assert load(PROGRAM).concurrency == 60
+
+
 def test_explanation_names_every_episode() -> None:
     plan = load(PROGRAM, excluded_episodes={"pause": "No reason."})
     text = "\n".join(describe_plan(plan))
