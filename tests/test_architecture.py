@@ -53,6 +53,7 @@ IO_BOUNDARY = (
     "weaklink.harness.cli.progress",
     "weaklink.harness.cli.terminal",
     "weaklink.harness.clients.connection_throttle",
+    "weaklink.harness.clients.grpc_schema",
     "weaklink.harness.clients.http_transport",
     "weaklink.harness.clients.outcome",
     "weaklink.harness.clients.kafka",

@@ -8,7 +8,7 @@ from typing import Any
 from weaklink.harness.base.json_path import find_path_error
 from weaklink.harness.base.options import OneOrMany, OptionError, convert_options
 from weaklink.harness.clients.request_outcome import HttpDeclarations
-from weaklink.harness.clients.requests import ResponseCondition, StatusCode
+from weaklink.harness.clients.requests import ResponseCondition, StatusCode, check_statuses
 from weaklink.harness.interfaces.workload import WorkloadOptions
 
 
@@ -32,6 +32,7 @@ class CustomWorkloadOptions(WorkloadOptions):
             for condition in getattr(self, key):
                 if error := find_path_error(condition.path):
                     yield OptionError((key,), error)
+                yield from check_statuses((key,), condition.status)
 
 
 def parse_declarations(options: Mapping[str, Any]) -> HttpDeclarations:

@@ -9,6 +9,7 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureError
+from weaklink.harness.clients.grpc_status import to_http_error_code
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import is_outage_error
 from weaklink.harness.history.nemesis_pairing import find_package_name
@@ -121,7 +122,7 @@ class OperationHealthCheck:
 
 def _is_declared_rejection(op: Op) -> bool:
     """Return whether an HTTP client has recorded a response that `fail_on` or `fail_if` matches."""
-    is_answer = str(op.code).startswith("status-4") and not is_outage_error(op)
+    is_answer = to_http_error_code(op.code).startswith("status-4") and not is_outage_error(op)
     return op.error == "refused" or (op.type == FAIL and is_answer and not is_read(op))
 
 

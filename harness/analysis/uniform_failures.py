@@ -13,6 +13,10 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 
 MIN_SAMPLE_SIZE = 10  # Fewer operations with the same outcome are not suspicious.
+# How servers usually answer a compare-and-set that finds another value.
+_LIKELY_MISMATCHES = (
+    "status-409", "status-412", "status-ABORTED", "status-FAILED_PRECONDITION", "refused",
+)  # fmt: skip
 
 
 def warn_uniform_failures(history: History) -> list[RunNote]:
@@ -66,7 +70,7 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
 def _warn_undeclared_mismatches(completions: Sequence[Op]) -> list[RunNote]:
     """Return a note if compare-and-sets seem to find other values, but none is recorded so."""
     codes = [str(op.code) for op in completions]
-    rejections = [code for code in codes if code in ("status-409", "status-412", "refused")]
+    rejections = [code for code in codes if code in _LIKELY_MISMATCHES]
     if len(rejections) < MIN_SAMPLE_SIZE or "precondition-failed" in codes:
         return []
     message = (

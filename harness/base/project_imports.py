@@ -41,7 +41,7 @@ _DEPENDENCY_MODULES = """
     packaging pamqp paramiko partd propcache psutil public pycparser pygments pylab pymongo
     pyparsing redis regex requests rich shellingham six sortedcontainers tblib tlz toolz tornado
     trustme typing_extensions tzdata urllib3 uvloop yaml yarl zict zipp async_timeout
-    confluent_kafka pip rattler
+    confluent_kafka pip rattler grpc grpc_reflection grpc_tools
 """
 RESERVED_MODULES = sys.stdlib_module_names | {"weaklink", *_DEPENDENCY_MODULES.split()}
 

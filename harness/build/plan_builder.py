@@ -14,7 +14,13 @@ from msgspec.structs import asdict
 
 from weaklink.checker.interface import Checker
 from weaklink.harness.base.errors import PlanError, SourceLocation, UserError, ValidationIssue
-from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, format_path
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    OptionPath,
+    format_path,
+)
 from weaklink.harness.build import components
 from weaklink.harness.build.checker_validation import check_checkers
 from weaklink.harness.build.driver_providers import is_driver_installed
@@ -144,6 +150,9 @@ class PlanBuilder:
         resolved = ResolvedPlan(plan, imports_plugins=imports_plugins)
         builder = cls(resolved)
         file_errors, file_issues = check_program_files(plan)
+        if builder.system is not None:
+            system_errors = OptionErrors(builder.system.find_file_errors())
+            file_errors += locate_errors(plan, system_errors.with_path_prefix("system").errors)
         parsed.issues.extend(file_issues)
         parsed.require_valid([*builder.errors, *file_errors, *check_fuzz_options(resolved)])
         return builder

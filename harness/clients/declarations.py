@@ -16,7 +16,11 @@ from weaklink.harness.clients.outcome import (
     RefusalError,
 )
 from weaklink.harness.clients.request_codes import ERROR_REPLY
-from weaklink.harness.clients.requests import ResponseCondition
+from weaklink.harness.clients.requests import (
+    ResponseCondition,
+    check_grpc_condition,
+    check_statuses,
+)
 from weaklink.harness.clients.response import ServiceResponse
 from weaklink.harness.history.op import Op
 
@@ -51,14 +55,20 @@ class OutcomeDeclarations(Options):
     unknown_if: OneOrMany[ResponseCondition] = ()
     fail_if: OneOrMany[ResponseCondition] = ()
 
-    def check_conditions(self, *, has_status: bool = False) -> Iterator[OptionError]:
+    def check_conditions(
+        self, *, has_status: bool = False, is_grpc: bool = False
+    ) -> Iterator[OptionError]:
         """Yield an error for each condition that no response of the protocol can satisfy."""
         for key in DECLARATION_KEYS:
             for condition in getattr(self, key):
                 if error := find_path_error(condition.path):
                     yield OptionError((key,), error)
-                if condition.status and not has_status:
-                    message = "only an HTTP response has a `status`; use `contains` or `equals`"
+                if is_grpc:
+                    yield from check_grpc_condition(key, condition)
+                elif has_status:
+                    yield from check_statuses((key,), condition.status)
+                elif condition.status:
+                    message = "only HTTP and gRPC have a `status`; use `contains` or `equals`"
                     yield OptionError((key,), message, OptionCode.CONFLICT)
 
     def raise_if_mismatch(self, op: Op, response: ServiceResponse) -> None:
@@ -82,5 +92,5 @@ NO_DECLARATIONS = OutcomeDeclarations()
 def describe_response(response: ServiceResponse, *, is_definite: bool) -> tuple[str, str]:
     """Return the error tag and the message with which an unsuccessful response is recorded."""
     if response.status >= 400:
-        return f"status-{response.status}", response.excerpt()
+        return f"status-{response.written_status}", response.excerpt()
     return "refused" if is_definite else ERROR_REPLY, response.excerpt()

@@ -12,54 +12,32 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import httpx
-from msgspec import UNSET, Struct
+from msgspec import UNSET
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
-from weaklink.harness.clients.declarations import (
-    NO_DECLARATIONS,
-    OutcomeDeclarations,
-    describe_response,
-)
+from weaklink.harness.clients.declarations import NO_DECLARATIONS, OutcomeDeclarations
 from weaklink.harness.clients.http_session import HttpSession
 from weaklink.harness.clients.http_transport import NodeHttpConnection
-from weaklink.harness.clients.outcome import (
-    MISMATCH_CODES,
-    NEEDS_TARGET,
-    DeclaredFailureError,
-    DefiniteFailureError,
-    IndeterminateError,
-    raise_if_rejected,
-)
+from weaklink.harness.clients.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.harness.clients.paging import find_next_url
-from weaklink.harness.clients.request_list import send_in_order
-from weaklink.harness.clients.request_outcome import is_served_status
 from weaklink.harness.clients.request_rendering import (
     READ_OPERATIONS,
-    SETTLE_OPERATIONS,
-    TAKE_OPERATIONS,
     check_placeholders,
     format_text,
-    op_placeholders,
     pair_with_paths,
     render_text,
     render_url,
     render_value,
 )
-from weaklink.harness.clients.requests import BODY_KEYS, CONDITION_KEYS, ClientRequest, HttpRequest
-from weaklink.harness.clients.response import (
-    INCOMPLETE_STATUSES,
-    DeclaredOutcome,
-    ServiceResponse,
-    check_paths,
-    classify_response,
-    register_if_credential,
-)
+from weaklink.harness.clients.requests import BODY_KEYS, ClientRequest, HttpRequest
+from weaklink.harness.clients.response import INCOMPLETE_STATUSES, DeclaredOutcome, check_paths
 from weaklink.harness.clients.stored_values import decode_stored_value
-from weaklink.harness.history.op import Op, ok
+from weaklink.harness.clients.template_client import Reply, TemplateClient
+from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.nemesis.actions import INJECTED_RESPONSE_HEADER
@@ -142,61 +120,40 @@ class HttpClientFactory:
         return HttpTemplateClient(self, node)
 
 
-class HttpReply(Struct, frozen=True):
-    """A response that is a success or means "not found", and the node that sent it."""
+class HttpReply(Reply, frozen=True):
+    """A reply over HTTP, with the response as it was received."""
 
-    node: NodeAddress
     raw: httpx.Response
-    parsed: ServiceResponse
-    not_found: bool
 
 
-class HttpTemplateClient:
+class HttpTemplateClient(TemplateClient[ClientRequest, HttpReply]):
     """A client that sends templated HTTP requests to one node."""
 
     def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
+        super().__init__(factory.requests, factory.declarations)
         self._factory = factory
         self._node = node
         self._http = NodeHttpConnection(node, headers=factory.headers)
         self._session = HttpSession()
-        self._receipt: dict[str, Any] = {}
 
-    async def invoke(self, op: Op) -> Op:
-        """Send the operation's requests in order, without retries. The last gives the result."""
-        placeholders = op_placeholders(op)
-        if op.f in SETTLE_OPERATIONS:
-            placeholders |= self._receipt
-        requests = self._factory.requests[op.f]
-        last = requests[-1]
-
-        async def send(index: int) -> HttpReply:
-            if index == len(requests) - 1:
-                return await self._send(last, placeholders, decides=op)
-            reply = await self._send(requests[index], placeholders)
-            placeholders.update(self._capture_values(requests[index], placeholders, reply))
-            return reply
-
-        response = await send_in_order(requests, send)
-        if response.not_found and op.f in NEEDS_TARGET:
-            raise DeclaredFailureError(MISMATCH_CODES.get(op.f, "refused"))
-        if op.f in ("dequeue", "receive") and response.raw.status_code == NO_CONTENT:
-            return ok(op, None, node=response.node.name)
-
-        returns_value = last.value_path or op.f in READ_OPERATIONS | TAKE_OPERATIONS
+    async def _read_result(
+        self, op: Op, request: ClientRequest, placeholders: Mapping[str, Any], reply: HttpReply
+    ) -> Any:
+        """Return the operation's value, with all its pages."""
+        if op.f in ("dequeue", "receive") and reply.raw.status_code == NO_CONTENT:
+            return None
         takes_message = op.f in ("dequeue", "receive", "drain")
-        if takes_message and response.raw.is_redirect and not last.value_path:
+        if takes_message and reply.raw.is_redirect and not request.value_path:
             raise IndeterminateError("unconfirmed", "the response is a redirect, not a value")
-        if returns_value or response.not_found:
-            value = _extract_value(last, last.value_path, placeholders, response)
-        else:
-            value = op.value
+        value = await super()._read_result(op, request, placeholders, reply)
         if op.f == "elements" and isinstance(value, list):
-            value = await self._add_later_pages(value, last, placeholders, response)
-        if last.value_path:
-            raise_if_rejected(op, value)
-        if op.f == "receive" and value is not None:
-            self._receipt = self._capture_values(last, placeholders, response)
-        return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
+            return await self._add_later_pages(value, request, placeholders, reply)
+        return value
+
+    def _select(
+        self, request: ClientRequest, path: str, placeholders: Mapping[str, Any], reply: HttpReply
+    ) -> Any:
+        return _extract_value(request, path, placeholders, reply)
 
     async def _add_later_pages(
         self,
@@ -226,26 +183,6 @@ class HttpTemplateClient:
             added = [element for element in more or () if format_text(element) not in seen]
             elements += added
         return elements
-
-    def _capture_values(
-        self, request: HttpRequest, placeholders: Mapping[str, Any], response: HttpReply
-    ) -> dict[str, Any]:
-        """Return the values that `request.capture` extracts from a response, by placeholder name.
-
-        Raises:
-            DefiniteFailureError: If the response does not have the value in `request.expect`.
-        """
-        if isinstance(request.expect, str):
-            actual = {"seen": _extract_value(request, request.value_path, placeholders, response)}
-            if render_text("{seen}", actual) != render_text(request.expect, placeholders):
-                raise DeclaredFailureError("bad-version")
-        captured = {
-            name: _extract_value(request, value_path, placeholders, response)
-            for name, value_path in request.capture.items()
-        }
-        for name, value in captured.items():
-            register_if_credential(name, request.capture[name], value)
-        return captured
 
     async def _send(
         self,
@@ -286,10 +223,13 @@ class HttpTemplateClient:
             status = response.status_code
             if INJECTED_RESPONSE_HEADER in response.headers:  # `ok_on` and the like do not apply.
                 raise _make_undelivered_error(f"a fault responded with status {status}", leader)
-            if decides:
-                self._factory.declarations.raise_if_mismatch(decides, parsed)
-            if outcome := self._classify(template, response, parsed, decides):
-                return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
+            is_success = self._is_success(template, response)
+            is_redirected = not is_success and bool(self._redirect_target(response))
+            outcome = self._classify(
+                template, parsed, decides, is_success=is_success, is_redirected=is_redirected
+            )
+            if outcome:
+                return HttpReply(node, parsed, outcome is DeclaredOutcome.NOT_FOUND, response)
 
             leader = self._redirect_target(response)
             if not leader:
@@ -305,28 +245,11 @@ class HttpTemplateClient:
 
         raise IndeterminateError(f"status-{status}", f"more than {MAX_REDIRECTS} redirects")
 
-    def _classify(
-        self, template: HttpRequest, raw: httpx.Response, parsed: ServiceResponse, op: Op | None
-    ) -> DeclaredOutcome | None:
-        """Classify a response by the request's own keys, and otherwise by those of the client.
-
-        Returns and raises as `classify_response` does.
-        """
-        status = parsed.status
-        is_success = (raw.is_success and status not in INCOMPLETE_STATUSES) or (
-            status in self._factory.ok_on and not template.get
-        )
-        is_redirected = not is_success and self._redirect_target(raw)
-        if not (is_redirected or _is_declared(template, parsed, is_success=is_success)):
-            self._factory.declarations.raise_if_declared(parsed)
-        try:
-            return classify_response(template, parsed, is_success=is_success)
-        except DeclaredFailureError:
-            if op and op.f == "acquire" and is_served_status(status):
-                raise DeclaredFailureError("busy") from None
-            if raw.is_error:
-                raise DeclaredFailureError(*describe_response(parsed, is_definite=True)) from None
-            raise
+    def _is_success(self, template: HttpRequest, response: httpx.Response) -> bool:
+        status = response.status_code
+        if status in self._factory.ok_on and not template.get:
+            return True
+        return response.is_success and status not in INCOMPLETE_STATUSES
 
     def _redirect_target(self, response: httpx.Response) -> str:
         """Return the URL or node that a response redirects to, or "" if there is none to follow."""
@@ -340,14 +263,6 @@ class HttpTemplateClient:
 
     async def close(self) -> None:
         self._http.close()
-
-
-def _is_declared(template: HttpRequest, response: ServiceResponse, *, is_success: bool) -> bool:
-    """Return whether a request's own keys, such as `fail_on`, say what a response means."""
-    statuses = (*template.ok_on, *template.fail_on, *(() if is_success else template.not_found_on))
-    return response.status in statuses or any(
-        response.matches_any(getattr(template, key)) for key in CONDITION_KEYS
-    )
 
 
 def _make_undelivered_error(detail: str, redirect_target: str) -> Exception:

@@ -12,12 +12,14 @@ from weaklink.harness.clients.outcome import (
     IndeterminateError,
     describe_failure,
 )
-from weaklink.harness.clients.requests import HttpRequest
+from weaklink.harness.clients.requests import TemplateRequest
 
 T = TypeVar("T")
 
 
-async def send_in_order(requests: Sequence[HttpRequest], send: Callable[[int], Awaitable[T]]) -> T:
+async def send_in_order(
+    requests: Sequence[TemplateRequest], send: Callable[[int], Awaitable[T]]
+) -> T:
     """Call `send` with the index of each request until one fails, and return the last result.
 
     Any request other than a GET may write. Once such a request has succeeded, the rejection of a
@@ -39,9 +41,9 @@ async def send_in_order(requests: Sequence[HttpRequest], send: Callable[[int], A
             context = f"request {index + 1} failed, but an earlier one may have taken effect"
             raise IndeterminateError(code, ": ".join([context, *map(str, details)])) from None
         except (InfrastructureError, OSError, IndeterminateError) as error:
-            if may_have_written or not request.get or index == len(requests) - 1:
+            if may_have_written or not request.is_read_only or index == len(requests) - 1:
                 raise
             detail = describe_failure(error)
             raise DefiniteFailureError("unavailable", detail) from error
-        may_have_written = may_have_written or not request.get
+        may_have_written = may_have_written or not request.is_read_only
     return result

@@ -17,17 +17,22 @@ from weaklink.harness.base.options import (
     Options,
     OsString,
 )
+from weaklink.harness.clients.grpc_status import AMBIGUOUS_STATUSES, HTTP_EQUIVALENTS, GrpcStatus
 
 # Floats are not allowed, because YAML would turn the argument 1.10 into 1.1.
 CommandArgv = list[OsString | int]
 StatusCode = Annotated[int, Meta(ge=100, le=999)]
 UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
+GrpcMethodName = Annotated[
+    str, Meta(pattern=r"^/?([\w.]+/)?[\w.]+$", title="a method such as KV/Put")
+]
 _FormValue = str | int | float | bool
 _NOT_EMPTY = Meta(min_length=1)
 HTTP_METHODS = ("get", "put", "post", "patch", "delete")
 CONDITION_KEYS = ("ok_if", "fail_if", "unknown_if", "not_found_if")
+STATUS_KEYS = ("ok_on", "fail_on", "not_found_on")
 BODY_KEYS = ("json", "form", "text")
-_HTTP_ONLY_KEYS = (*BODY_KEYS, "headers", "ok_on", "fail_on", "not_found_on", "next_page")
+_HTTP_ONLY_KEYS = (*BODY_KEYS, "headers", *STATUS_KEYS, "next_page")
 
 
 class RequestKind(StrEnum):
@@ -44,8 +49,8 @@ class ResponseCondition(Options):
     """A test of a response. All of its keys must match.
 
     Attributes:
-        status: HTTP statuses, such as 429 or `4xx`, or exit statuses of a command. By default, any
-            status below 500.
+        status: HTTP statuses such as 429 or `4xx`, gRPC statuses such as `NOT_FOUND`, or exit
+            statuses of a command. By default, any HTTP status below 500.
         path: The part of the response to test, such as `errors` or `headers.location`. By default
             it is the whole body. Without `equals` and `contains`, it must exist and not be null,
             false, 0 or empty.
@@ -53,7 +58,7 @@ class ResponseCondition(Options):
         contains: Text that this part contains.
     """
 
-    status: OneOrMany[Annotated[int, Meta(ge=0, le=999)] | Literal["4xx", "5xx"]] = ()
+    status: OneOrMany[Annotated[int, Meta(ge=0, le=999)] | Literal["4xx", "5xx", GrpcStatus]] = ()
     path: str = ""
     equals: Any = UNSET
     contains: str = ""
@@ -73,6 +78,51 @@ class ResponseCondition(Options):
         if not self.status:
             return status < 500
         return status in self.status or f"{status // 100}xx" in self.status
+
+
+def check_statuses(
+    path: OptionPath, statuses: Iterable[int | str], *, is_grpc: bool = False
+) -> Iterator[OptionError]:
+    """Yield an error for each status that belongs to another protocol, and so can never match."""
+    for status in statuses:
+        if is_grpc and status not in HTTP_EQUIVALENTS:
+            message = f"expected the name of a gRPC status, such as NOT_FOUND, got {status}"
+            yield OptionError(path, message, OptionCode.CONFLICT)
+        elif not is_grpc and status in HTTP_EQUIVALENTS:
+            yield OptionError(
+                path, f"only a gRPC call has the status {status}", OptionCode.CONFLICT
+            )
+
+
+def check_grpc_condition(key: str, condition: ResponseCondition) -> Iterator[OptionError]:
+    """Yield an error if the condition under `key` could mistake gRPC's errors for the server's."""
+    yield from check_statuses((key,), condition.status, is_grpc=True)
+    tests_text = condition.contains or condition.equals not in (UNSET, None)
+    if key != "unknown_if" and not tests_text:
+        yield from _reject_ambiguous_statuses(key, condition.status)
+
+
+def _reject_ambiguous_statuses(key: str, statuses: Iterable[int | str]) -> Iterator[OptionError]:
+    for status in statuses:
+        if status in AMBIGUOUS_STATUSES:
+            message = (
+                f"gRPC itself may report {status} for a call that took effect; also test the "
+                f"server's text, in a condition like {{status: {status}, contains: not leader}}"
+            )
+            yield OptionError((key,), message, OptionCode.CONFLICT)
+
+
+class RequestOptions(Options):
+    """The base class of the requests in a plan."""
+
+    def reject_keys(
+        self, keys: Iterable[str], message: str, path: OptionPath = ()
+    ) -> Iterator[OptionError]:
+        """Yield an error with `message` for each of `keys` that is set, below the option `path`."""
+        for key in keys:
+            value = getattr(self, key)
+            if value is not UNSET if key in BODY_KEYS else value:
+                yield OptionError((*path, key), message, OptionCode.CONFLICT)
 
 
 class NextPage(Options):
@@ -103,7 +153,7 @@ class NextPage(Options):
             yield from check_one_of(self)
 
 
-class HttpRequest(Options):
+class HttpRequest(RequestOptions):
     """An HTTP request: exactly one method with its path. Strings may contain placeholders.
 
     Attributes:
@@ -164,15 +214,14 @@ class HttpRequest(Options):
             yield from self.reject_keys(bodies[1:], message)
         if both := set(self.ok_on) & set(self.fail_on):
             yield OptionError(("ok_on",), f"{min(both)} is also in `fail_on`", OptionCode.CONFLICT)
+        for key in CONDITION_KEYS:
+            for condition in getattr(self, key):
+                yield from check_statuses((key,), condition.status)
 
-    def reject_keys(
-        self, keys: Iterable[str], message: str, path: OptionPath = ()
-    ) -> Iterator[OptionError]:
-        """Yield an error with `message` for each of `keys` that is set, below the option `path`."""
-        for key in keys:
-            value = getattr(self, key)
-            if value is not UNSET if key in BODY_KEYS else value:
-                yield OptionError((*path, key), message, OptionCode.CONFLICT)
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the protocol says that the request changes nothing."""
+        return bool(self.get)
 
     @property
     def method(self) -> str:
@@ -253,6 +302,63 @@ class ServiceRequest(HttpRequest):
         if self.redis:
             return RequestKind.REDIS
         return RequestKind.RUN if self.run else RequestKind.HTTP
+
+
+class GrpcRequest(RequestOptions):
+    """A gRPC call of a client's operation. Strings in `message` may contain placeholders.
+
+    Attributes:
+        call: The method, as `Service/Method`. Add the package if that is ambiguous.
+        message: The fields of the request, by their names in the `.proto` file.
+        headers: Additional metadata.
+        value_path: The path to the value in the response, such as `kvs.0.value`.
+        not_found_on: Statuses that mean that there is no value. `OK` means that there is no value
+            if `value_path` selects nothing.
+        fail_on: Statuses that mean that the call had no effect.
+        ok_on: Further statuses that mean success.
+        ok_if: Conditions under which a response is a success. If a response with the status `OK`
+            satisfies none, its outcome is unknown.
+        fail_if: Conditions under which the call had no effect.
+        unknown_if: Conditions under which the outcome is unknown.
+        not_found_if: Conditions under which there is no value.
+        capture: Values to take from the response, as `name: path`, for use as placeholders in later
+            calls.
+        expect: Send the remaining calls of the operation only if this value was read.
+        node: Send the call to this node instead of the client's own node.
+    """
+
+    call: GrpcMethodName
+    message: Mapping[str, Any] = {}
+    headers: Mapping[str, str] = {}
+    value_path: str = ""
+    not_found_on: OneOrMany[GrpcStatus] = ()
+    fail_on: OneOrMany[GrpcStatus] = ()
+    ok_on: OneOrMany[GrpcStatus] = ()
+    ok_if: OneOrMany[ResponseCondition] = ()
+    fail_if: OneOrMany[ResponseCondition] = ()
+    unknown_if: OneOrMany[ResponseCondition] = ()
+    not_found_if: OneOrMany[ResponseCondition] = ()
+    capture: Mapping[str, str] = {}
+    expect: str | UnsetType = UNSET
+    node: str = ""
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each status that cannot show what the plan says it shows."""
+        for key in STATUS_KEYS:
+            yield from _reject_ambiguous_statuses(key, getattr(self, key))
+        if both := set(self.ok_on) & set(self.fail_on):
+            yield OptionError(("ok_on",), f"{min(both)} is also in `fail_on`", OptionCode.CONFLICT)
+        for key in CONDITION_KEYS:
+            for condition in getattr(self, key):
+                yield from check_grpc_condition(key, condition)
+
+    @property
+    def is_read_only(self) -> bool:
+        """False, because any method may write."""
+        return False
+
+
+TemplateRequest = HttpRequest | GrpcRequest
 
 
 def check_one_of(options: Options) -> Iterator[OptionError]:

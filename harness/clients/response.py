@@ -21,7 +21,7 @@ from weaklink.harness.clients.request_rendering import (
     check_placeholders,
     format_text,
 )
-from weaklink.harness.clients.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
+from weaklink.harness.clients.requests import CONDITION_KEYS, ResponseCondition, TemplateRequest
 
 NOT_FOUND_CODE = "absent"  # The error code of a custom operation that found nothing to act on.
 # Every 2xx status confirms a request (RFC 9110, section 15.3), except for these.
@@ -55,6 +55,15 @@ class ServiceResponse(Struct, frozen=True):
     cookies: Mapping[str, str] = {}
     rows: list[list[Any]] | None = None
 
+    @property
+    def written_status(self) -> int | str:
+        """The status, as a plan writes it."""
+        return self.status
+
+    def is_covered_by(self, condition: ResponseCondition) -> bool:
+        """Return whether a condition is tested on a response with this status."""
+        return condition.applies_to(self.status)
+
     def select(self, path: str) -> Any:
         """Return the value at a path, which may name a header, a cookie or a column.
 
@@ -83,7 +92,7 @@ class ServiceResponse(Struct, frozen=True):
 
     def matches(self, condition: ResponseCondition) -> bool:
         """Return whether the response satisfies all parts of a condition."""
-        if not condition.applies_to(self.status):
+        if not self.is_covered_by(condition):
             return False
         if not condition.path and condition.equals is UNSET and not condition.contains:
             return True
@@ -117,7 +126,7 @@ class DeclaredOutcome(Enum):
 
 
 def classify_response(
-    request: HttpRequest, response: ServiceResponse, *, is_success: bool
+    request: TemplateRequest, response: ServiceResponse, *, is_success: bool
 ) -> DeclaredOutcome | None:
     """Classify a response by the conditions that the plan sets, such as `fail_if`.
 
@@ -139,13 +148,13 @@ def classify_response(
         return DeclaredOutcome.NOT_FOUND
     if response.matches_any(request.unknown_if):
         raise IndeterminateError("unconfirmed", f"`unknown_if` matches: {response.excerpt()}")
-    if response.status in request.fail_on or response.matches_any(request.fail_if):
+    if response.written_status in request.fail_on or response.matches_any(request.fail_if):
         raise DeclaredFailureError("refused")
-    if response.status in request.not_found_on and not is_success:
+    if response.written_status in request.not_found_on and not is_success:
         return DeclaredOutcome.NOT_FOUND
-    if response.status in request.ok_on or response.matches_any(request.ok_if):
+    if response.written_status in request.ok_on or response.matches_any(request.ok_if):
         return DeclaredOutcome.OK
-    if is_success and any(condition.applies_to(response.status) for condition in request.ok_if):
+    if is_success and any(map(response.is_covered_by, request.ok_if)):
         raise IndeterminateError("unconfirmed", f"`ok_if` does not match: {response.excerpt()}")
     return DeclaredOutcome.OK if is_success else None
 
@@ -157,7 +166,7 @@ def register_if_credential(name: str, path: str, value: Any) -> None:
 
 
 def check_paths(
-    path: OptionPath, request: HttpRequest, known_names: Collection[str]
+    path: OptionPath, request: TemplateRequest, known_names: Collection[str]
 ) -> Iterator[OptionError]:
     """Yield an error for each malformed JSON path in the options of `request`.
 

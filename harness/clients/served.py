@@ -12,6 +12,7 @@ from enum import Enum, auto
 
 from msgspec import UNSET
 
+from weaklink.harness.clients.grpc_status import to_http_error_code
 from weaklink.harness.history.op import CLIENT_DIED, FAIL, INVOKE, OK, Op
 
 PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
@@ -154,7 +155,7 @@ def _is_rejection(completion: Op, code: str) -> bool:
     if name in _OBSERVING_OPS and code == "refused":
         return False
     # A status such as 409 is an answer, even if it does not show whether the request took effect.
-    is_answer = completion.type == FAIL or code.startswith("status-4")
+    is_answer = completion.type == FAIL or to_http_error_code(code).startswith("status-4")
     is_rejected = is_answer and not is_outage_error(completion)
     return is_rejected or code == "unexplained-exception"
 
@@ -174,7 +175,7 @@ def is_outage_error(completion: Op) -> bool:
     """Return whether an error is due to the state of the server, whatever data it holds."""
     if completion.served is not UNSET:
         return not completion.served
-    code = str(completion.code)
+    code = to_http_error_code(completion.code)
     if code == "refused":
         return bool(_SERVER_STATE_MESSAGE.search(str(completion.error)))
     return code in _OUTAGE_ERRORS or _is_server_error(completion) or is_access_denied(completion)
@@ -182,12 +183,12 @@ def is_outage_error(completion: Op) -> bool:
 
 def _is_server_error(completion: Op) -> bool:
     """Return whether a node failed to process a request, as opposed to declining it."""
-    return str(completion.code).startswith(("timeout", "status-5"))
+    return to_http_error_code(completion.code).startswith(("timeout", "status-5"))
 
 
 def is_access_denied(completion: Op) -> bool:
     """Return whether the server did not accept the request's credentials."""
-    return completion.code in ("status-401", "status-403")
+    return to_http_error_code(completion.code) in ("status-401", "status-403")
 
 
 def _builtin_name(op: Op) -> str:

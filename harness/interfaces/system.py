@@ -313,6 +313,13 @@ class System(ABC):
         """Whether clients report every refusal as `not-leader`, so that runs need no baseline."""
         return False
 
+    def find_file_errors(self) -> Iterator[OptionError]:
+        """Yield the errors in the files that the system's options name.
+
+        The constructor must not read those, because checking a saved run needs none of them.
+        """
+        return iter(())
+
 
 class StateMachineSystem(System):
     """A system whose nodes are state machines without I/O, which run simulated or live.

@@ -495,7 +495,7 @@ class PlanDocument(Options, kw_only=False):
         wait_until_ready: Whether the workload and the faults start only once the system serves,
             and each client is connected to its own node. In a `matrix`, the default is true.
         concurrency: The number of clients, or a number per node such as `2n`. With episodes, the
-            default is 20 per node, up to 60.
+            default is 20 per node, up to 60. For a client program, it is 4 per node, up to 12.
         rate: Operations per second over all clients, or `unlimited`. The default is 100. It is 20
             for custom operations, and 2,000 for `append` and `rw-register` on a real server.
         burst_on_role_change: How many operations run ten times as fast after a node's role changes.

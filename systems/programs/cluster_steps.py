@@ -3,19 +3,30 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
-from typing import ClassVar
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, ClassVar
 
 from msgspec import field
 
-from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, Options, OsString
+from weaklink.harness.base.options import (
+    OneOrMany,
+    OptionCode,
+    OptionError,
+    OptionPath,
+    Options,
+    OsString,
+)
+from weaklink.harness.clients.grpc_status import GrpcStatus
 from weaklink.harness.clients.request_rendering import PLACEHOLDER_PATTERN, check_placeholders
 from weaklink.harness.clients.requests import (
     BODY_KEYS,
     CONDITION_KEYS,
     HTTP_METHODS,
     CommandArgv,
+    GrpcMethodName,
     HttpRequest,
+    StatusCode,
+    check_statuses,
 )
 from weaklink.harness.clients.response import check_paths
 
@@ -26,9 +37,12 @@ LEADER = "leader"
 
 
 class ClusterStep(HttpRequest):
-    """An HTTP request or a command that forms or operates a cluster.
+    """An HTTP request, a gRPC call or a command that forms or operates a cluster.
 
     Attributes:
+        call: Instead of an HTTP request, a gRPC method, such as `Cluster/Join`.
+        message: The fields of that call's request.
+        ok_on: Further statuses that mean success, such as 409 or `ALREADY_EXISTS`.
         command: Instead of a request, a command that must exit with status 0.
         node: The node that receives the request, or on whose host the command runs: `target`,
             `contact`, `leader`, or a name. Without it, a command runs on the controller's machine.
@@ -38,8 +52,11 @@ class ClusterStep(HttpRequest):
             as in `(?P<id>[0-9]+)`, is captured.
     """
 
-    ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = (*HTTP_METHODS, "command")
+    ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = (*HTTP_METHODS, "call", "command")
 
+    call: GrpcMethodName = ""
+    message: Mapping[str, Any] = {}
+    ok_on: OneOrMany[StatusCode | GrpcStatus] = ()  # type: ignore[assignment]
     command: CommandArgv = field(default_factory=list)
     match: str = ""
 
@@ -51,6 +68,13 @@ class ClusterStep(HttpRequest):
         if self.command:
             http_keys = (*BODY_KEYS, "headers", "ok_on", "fail_on", "not_found_on")
             yield from self.reject_keys(http_keys, "does not apply to a command")
+        else:
+            yield from check_statuses(("ok_on",), self.ok_on, is_grpc=bool(self.call))
+        if self.call:
+            message = "does not apply to a gRPC call, which takes `message` and `ok_on`"
+            yield from self.reject_keys((*BODY_KEYS, "fail_on", "not_found_on"), message)
+        else:
+            yield from self.reject_keys(("message",), "applies only to a gRPC `call`")
         try:
             self.list_captured_names()
         except re.error as error:
@@ -62,7 +86,7 @@ class ClusterStep(HttpRequest):
 
     def check_templates(self, path: OptionPath, names: Collection[str]) -> Iterator[OptionError]:
         """Yield an error for each invalid path, and each placeholder that is not in `names`."""
-        for key in (*self.ALTERNATIVE_KEYS, *BODY_KEYS, "headers", "match"):
+        for key in (*self.ALTERNATIVE_KEYS, *BODY_KEYS, "message", "headers", "match"):
             yield from check_placeholders((*path, key), getattr(self, key), names)
         yield from check_paths(path, self, names)
 

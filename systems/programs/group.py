@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -158,6 +158,12 @@ class ServiceGroup(MultiServiceSystem):
         self._has_dumps = adapter.reports_state and (
             uses_builtin_clients or service in self._programs
         )
+
+    def find_file_errors(self) -> Iterator[OptionError]:
+        """Yield the errors in the files that the services name."""
+        for name, adapter in self._adapters.items():
+            for error in adapter.find_file_errors():
+                yield from error.with_path_prefix("services", name).errors
 
     def find_front_end(self) -> str:
         """Return the listening program that starts last, after the services that it uses."""

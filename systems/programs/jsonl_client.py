@@ -9,7 +9,7 @@ import fcntl
 import json
 import os
 import termios
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -44,11 +44,19 @@ MAX_UNANSWERED_OPS = 2
 
 
 class JsonlClientFactory:
-    """Creates clients that each run `command` in a separate process."""
+    """Creates clients that each run `command` in a separate process.
+
+    `list_nodes` returns the addresses at which clients reach all nodes of the program.
+    """
 
     def __init__(
-        self, command: CommandArgv, operations: list[str], packages: Sequence[str]
+        self,
+        command: CommandArgv,
+        operations: list[str],
+        packages: Sequence[str],
+        list_nodes: Callable[[], Iterable[NodeAddress]],
     ) -> None:
+        self._list_nodes = list_nodes
         self._packages = packages
         self.supports = frozenset(operations)
         self.read_operations = self.supports & READ_OPERATIONS
@@ -69,7 +77,8 @@ class JsonlClientFactory:
         return client
 
     def _render_argv(self, node: NodeAddress) -> list[str]:
-        command = render_argv(self.command, node_placeholders(node))
+        addresses = ",".join(other.endpoint("client") for other in self._list_nodes())
+        command = render_argv(self.command, {**node_placeholders(node), "addresses": addresses})
         return wrap_with_packages(self._packages, command)
 
 

@@ -44,7 +44,7 @@ from weaklink.harness.clients.request_rendering import (
     pair_with_paths,
     render_text,
 )
-from weaklink.harness.clients.requests import CommandArgv, HttpRequest
+from weaklink.harness.clients.requests import CommandArgv, GrpcRequest, HttpRequest
 from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
 from weaklink.harness.drivers.live.processes.child_env import add_package_paths
 from weaklink.harness.history.node_state import NodeId
@@ -106,8 +106,15 @@ from weaklink.systems.programs.placeholders import (
     PlaceholderValues,
     render_argv,
 )
+from weaklink.systems.programs.program_grpc import ProgramGrpc
 from weaklink.systems.programs.program_operations import ProgramOperations, StepFailedError
-from weaklink.systems.programs.program_options import HealthcheckOptions, ProgramOptions
+from weaklink.systems.programs.program_options import (
+    DumpOptions,
+    GrpcCallOptions,
+    HealthcheckOptions,
+    ProgramOptions,
+    RoleOptions,
+)
 
 # A node listens on its ports only if one of these tells it their numbers.
 _SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar")
@@ -117,6 +124,7 @@ _FIRST_PORT = 7000
 # Starting a process costs much more than an HTTP request.
 _ROLE_COMMAND_TIMEOUT_S = 5.0
 _ROLE_COMMAND_INTERVAL_S = 1.0
+_QUERY_TIMEOUT_S = 1.0  # Of a health check, a query for a role, and a dump.
 
 
 class ProgramSystem(ExternalSystem):
@@ -182,7 +190,9 @@ class ProgramSystem(ExternalSystem):
         self._operations = ProgramOperations(
             options, self._placeholders, self._send_step, lambda: self.cluster_values
         )
+        self._grpc = ProgramGrpc(options, self._operations.locate_steps(), self._client_headers)
         errors = [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
+        errors += self._grpc.find_errors()
         if options.certificate and not (self._uses_https and ports):
             message = 'applies only to a server with `url: "https://{address}:{client}"`'
             errors.append(OptionError(("certificate",), message, OptionCode.CONFLICT))
@@ -191,7 +201,15 @@ class ProgramSystem(ExternalSystem):
         raise_errors(errors)
 
         self._client_factory = (
-            make_client_factory(client, self._resolve_node, options.packages) if client else None
+            make_client_factory(
+                client,
+                self._resolve_node,
+                options.packages,
+                self._grpc.load_schema,
+                self._list_nodes,
+            )
+            if client
+            else None
         )
         self._sql = SqlClientFactory(client.sql) if client and client.sql else None
         self._command = self._resolve_command(argv)
@@ -228,7 +246,8 @@ class ProgramSystem(ExternalSystem):
             supports_peer_aliases=bool(peers_have_names or not knows_address),
             has_terms=True,
             isolation_level=self._sql.isolation_level if self._sql else "",
-            simulation=SimulationSupport.PYTHON,
+            # grpcio has its own threads and sockets.
+            simulation=SimulationSupport.NONE if self._grpc.library else SimulationSupport.PYTHON,
             maintenance_tasks=tuple(options.maintenance),
             members_remove_themselves=members_remove_themselves,
             excluded_faults=excluded_faults,
@@ -284,7 +303,7 @@ class ProgramSystem(ExternalSystem):
 
         factory = self._client_factory
         client = options.client
-        library = self._sql.library if self._sql else None
+        library = self._sql.library if self._sql else self._grpc.library
         if client and client.kafka:
             library = KAFKA_LIBRARY
         self.client_settings = ClientSettings(
@@ -331,6 +350,8 @@ class ProgramSystem(ExternalSystem):
                 arguments = getattr(options.membership, key)
                 yield from check_placeholders(("membership", key), arguments, known_names)
         yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known_names)
+        fields = self._healthcheck.message
+        yield from check_placeholders(("healthcheck", "message"), fields, known_names)
         for i, arg in enumerate(self._healthcheck.command):
             yield from check_placeholders(("healthcheck", "command", i), str(arg), known_names)
         launch_keys = ("command", "bootstrap_command", "init", "files", "environment")
@@ -373,10 +394,13 @@ class ProgramSystem(ExternalSystem):
         if client and client.http:
             for f, http in client.http.items():
                 requests += pair_with_paths(("client", "http", f), http)
+        if client and client.grpc:
+            for f, calls in client.grpc.items():
+                requests += pair_with_paths(("client", "grpc", f), calls)
         node_references |= {
             (*path, "node"): request.node
             for path, request in requests
-            if isinstance(request, HttpRequest)
+            if isinstance(request, HttpRequest | GrpcRequest)
         }
 
         for path, node in node_references.items():
@@ -399,6 +423,10 @@ class ProgramSystem(ExternalSystem):
             ):
                 message = "the nodes share `cwd`, but this file differs; put {node} in its name"
                 yield OptionError(("files", name), message, OptionCode.CONFLICT)
+
+    def find_file_errors(self) -> Iterator[OptionError]:
+        """Yield the errors in the program's `protos`, and in the calls that do not fit them."""
+        return self._grpc.find_file_errors()
 
     def _resolve_command(
         self, command: Sequence[str | int], upload_directory: str = ""
@@ -560,8 +588,13 @@ class ProgramSystem(ExternalSystem):
             await verify_certificate(node, os.path.join(self._cwd, path))
         if self._healthcheck.get:
             await self._http_get(node, self._healthcheck.get)
+        if self._healthcheck.call:
+            await self._grpc_query(node, self._healthcheck)
         if not await self._poll_healthcheck_command(node):
             return False
+        if self._grpc.library:  # A call that does not fit the schema must end the start.
+            self._fill_in_headers()
+            await self._grpc.load_schema(node)
 
         if self._is_restored:
             if self._sql and self._sql.node in ("", LEADER, node.name):
@@ -660,6 +693,9 @@ class ProgramSystem(ExternalSystem):
         if step.command:
             return await self._run_command(address, step.command, values)
         timeout_s = self.node_settings.admin_timeout_s
+        if step.call:
+            self._fill_in_headers()
+            return await self._grpc.send_step(address, step, values, timeout_s)
         async with NodeHttpConnection(address, timeout_s, self._fill_in_headers()) as http:
             response = await http.request(**render_request(step, values))
         if not (response.is_success or step.handles_status(response.status_code)):
@@ -707,7 +743,7 @@ class ProgramSystem(ExternalSystem):
             public = self._get_placeholders(node.name, is_public=True)
             response, _ = parse_body(await self._run_command(node, role.command, public))
         else:
-            response = await self._http_get(node, role.get)
+            response = await self._query(node, role)
 
         reported = select_path(response, render_text(role.name, placeholders))
         name = str(reported)
@@ -735,7 +771,11 @@ class ProgramSystem(ExternalSystem):
 
     async def dump(self, node: NodeAddress) -> Any:
         """Fetch the node's state, or return None if the plan has no `dump` section."""
-        return await self._http_get(node, self._options.dump.get) if self._options.dump else None
+        dump = self._options.dump
+        if dump is None:
+            return None
+        path = render_text(dump.value_path, self._get_placeholders(node.name))
+        return select_path(await self._query(node, dump), path)
 
     async def open_client(
         self,
@@ -766,15 +806,28 @@ class ProgramSystem(ExternalSystem):
             self._client_headers[header] = text.strip()
         return self._client_headers
 
+    def _list_nodes(self) -> list[NodeAddress]:
+        return [self._client_addresses[node] for node in self.nodes]
+
     def _resolve_node(self, name: str) -> NodeAddress | None:
         if self._sql and name == LEADER:
             return self._client_addresses.get(self._get_leader())
         return self._client_addresses.get(self._placeholders.resolve_node_id(name))
 
+    async def _query(self, node: NodeAddress, query: RoleOptions | DumpOptions) -> Any:
+        if query.call:
+            return await self._grpc_query(node, query)
+        return await self._http_get(node, query.get)
+
+    async def _grpc_query(self, node: NodeAddress, query: GrpcCallOptions) -> Any:
+        self._fill_in_headers()
+        placeholders = self._get_placeholders(node.name)
+        return await self._grpc.query(node, query, placeholders, _QUERY_TIMEOUT_S)
+
     async def _http_get(self, node: NodeAddress, path: str) -> Any:
         """GET `path` from `node`, and return the body: parsed if it is JSON, else as text."""
         request = render_request(HttpRequest(get=path), self._get_placeholders(node.name))
-        async with NodeHttpConnection(node, 1.0, self._fill_in_headers()) as http:
+        async with NodeHttpConnection(node, _QUERY_TIMEOUT_S, self._fill_in_headers()) as http:
             response = await http.request(**request)
         response.raise_for_status()
         body, _ = parse_body(response.text, response.headers.get("content-type", ""))

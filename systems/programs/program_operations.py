@@ -103,6 +103,14 @@ class ProgramOperations:
         """Return the commands that run on a node's host."""
         return [step.command for steps in self._steps.values() for step in steps if step.node]
 
+    def locate_steps(self) -> dict[OptionPath, ClusterStep]:
+        """Return the steps that are written as mappings, by the paths of their options."""
+        steps = {}
+        for operation, option in self._written.items():
+            written: list[tuple[OptionPath, object]] = pair_with_paths(operation, option)
+            steps |= {path: step for path, step in written if isinstance(step, ClusterStep)}
+        return steps
+
     def asks_target_to_leave(self) -> bool:
         """Return whether a removal sends a request to its target. A command needs only its host."""
         return any(step.node == TARGET and not step.command for step in self._steps.get(LEAVE, ()))

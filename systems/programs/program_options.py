@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.json_path import find_path_error
 from weaklink.harness.base.options import (
     EnvironmentValue,
     OneOrMany,
@@ -22,7 +23,7 @@ from weaklink.harness.base.options import (
     VariableName,
 )
 from weaklink.harness.clients.request_rendering import PLACEHOLDER_PATTERN
-from weaklink.harness.clients.requests import CommandArgv
+from weaklink.harness.clients.requests import CommandArgv, GrpcMethodName, check_one_of
 from weaklink.harness.machine.installer.spec import PackageText
 from weaklink.systems.programs.client_config import ClientOptions
 from weaklink.systems.programs.cluster_steps import ClusterSteps, ProgramMembership
@@ -69,7 +70,24 @@ HostAndPort = Annotated[
 ]
 
 
-class HealthcheckOptions(Options):
+class GrpcCallOptions(Options):
+    """A query that may be a gRPC call.
+
+    Attributes:
+        call: A gRPC method, such as `KV/Status`, which must return the status `OK`.
+        message: The fields of that call's request.
+    """
+
+    call: GrpcMethodName = ""
+    message: Mapping[str, Any] = {}
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if there is a `message` without a `call`."""
+        if self.message and not self.call:
+            yield OptionError(("message",), "applies only to a gRPC `call`", OptionCode.CONFLICT)
+
+
+class HealthcheckOptions(GrpcCallOptions):
     """When a node is ready. By default, that is when it accepts connections or SQL logins.
 
     Attributes:
@@ -84,7 +102,7 @@ class HealthcheckOptions(Options):
     command: CommandArgv = field(default_factory=list)
 
 
-class RoleOptions(Options):
+class RoleOptions(GrpcCallOptions):
     """How to query a node for its role, so that faults can target the `leader`.
 
     Attributes:
@@ -97,6 +115,8 @@ class RoleOptions(Options):
             the leader is, use `{"{node}": leader}`; all other nodes are then followers.
     """
 
+    ALTERNATIVE_KEYS = ("get", "call", "command")
+
     get: str = ""
     command: CommandArgv = field(default_factory=list)
     name: str = ""
@@ -104,10 +124,9 @@ class RoleOptions(Options):
     names: Mapping[str, str] = {}
 
     def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error unless exactly one of `get` and `command` is set."""
-        if bool(self.get) == bool(self.command):
-            code = OptionCode.CONFLICT if self.get else OptionCode.MISSING_KEY
-            yield OptionError((), "expected either `get` or `command`", code)
+        """Yield an error unless exactly one of `get`, `call` and `command` is set."""
+        yield from super().find_errors()
+        yield from check_one_of(self)
 
     @property
     def reports_leader(self) -> bool:
@@ -121,14 +140,25 @@ class RoleOptions(Options):
         return frozenset([*self.names.values(), *implied])
 
 
-class DumpOptions(Options):
+class DumpOptions(GrpcCallOptions):
     """How to read a node's entire state, which must be equal on all nodes at the end.
 
     Attributes:
         get: The path of an HTTP endpoint that returns the state in any form.
+        value_path: The path to the state, if the rest of the response differs between nodes.
     """
 
-    get: str
+    ALTERNATIVE_KEYS = ("get", "call")
+
+    get: str = ""
+    value_path: str = ""
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one of `get` and `call` is set, and the path is valid."""
+        yield from super().find_errors()
+        yield from check_one_of(self)
+        if error := find_path_error(self.value_path):
+            yield OptionError(("value_path",), error)
 
 
 class ProgramOptions(Options):
@@ -137,6 +167,10 @@ class ProgramOptions(Options):
     Attributes:
         command: The program and its arguments. No shell interprets them.
         client: How clients perform operations.
+        protos: The `.proto` files that declare the program's gRPC services. By default, a node is
+            asked by reflection.
+        proto_paths: The directories to which the imports in `protos` are relative. By default,
+            those of the files, and the current directory.
         packages: What to install for the program's commands, such as `etcd=3.4.3` from conda-forge
             or `pypi:flask=3.1`.
         ports: The names of the ports that a node needs. Clients connect to `client`.
@@ -184,6 +218,8 @@ class ProgramOptions(Options):
 
     command: Annotated[CommandArgv, Meta(min_length=1)]
     client: ClientOptions | None = None
+    protos: OneOrMany[OsString] = ()
+    proto_paths: OneOrMany[OsString] = ()
     packages: OneOrMany[PackageText] = ()
     ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
     cwd: OsString = ""

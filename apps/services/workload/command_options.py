@@ -15,7 +15,7 @@ from weaklink.harness.base.options import (
     OsString,
     VariableName,
 )
-from weaklink.harness.clients.requests import CommandArgv, ResponseCondition
+from weaklink.harness.clients.requests import CommandArgv, ResponseCondition, check_statuses
 from weaklink.harness.interfaces.workload import WorkloadOptions
 
 # In place of a program: a person sends the requests. The argument is the terminal's socket.
@@ -48,3 +48,4 @@ class CommandOptions(WorkloadOptions):
         for condition in self.fail_if:
             if error := find_path_error(condition.path):
                 yield OptionError(("fail_if",), error)
+            yield from check_statuses(("fail_if",), condition.status)

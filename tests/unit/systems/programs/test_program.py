@@ -611,3 +611,22 @@ def test_bootstrap_node_has_its_own_command_and_peers_have_their_own_data() -> N
     commands = [program.launch(node, addresses, node.directory).argv for node in addresses.values()]
     assert commands == [("db", "1", "--new=/n1/data,/n2/data"), ("db", "1", "--join=/n1/data")]
     assert program.startup_stages() == [["n1"], ["n2"]]
+
+
+def test_subprocess_client_gets_the_addresses_of_all_nodes() -> None:
+    code = (
+        "import json, sys\n"
+        "print(json.dumps(dict(id=json.loads(input())['id'], type='ok', value=sys.argv[1])))"
+    )
+    client = {"command": [sys.executable, "-c", code, "{addresses}"], "operations": ["read"]}
+    program = make_program(2, command=["x", "{client}"], client=client)
+    names = {"n1": 1, "n2": 2, "other_service1": 3}
+    addresses = {name: NodeAddress(name, "127.0.0.1", {"client": names[name]}) for name in names}
+
+    async def main() -> Any:
+        connected = await program.open_client("c0", "n2", addresses, lambda op: None, pinned=False)
+        completion = await connected.invoke(invoke("read", process=0, key=3))
+        await connected.close()
+        return completion.value
+
+    assert asyncio.run(main()) == "127.0.0.1:1,127.0.0.1:2"
