@@ -105,7 +105,7 @@ class ProgramOperations:
 
     def locate_steps(self) -> dict[OptionPath, ClusterStep]:
         """Return the steps that are written as mappings, by the paths of their options."""
-        steps = {}
+        steps: dict[OptionPath, ClusterStep] = {}
         for operation, option in self._written.items():
             written: list[tuple[OptionPath, object]] = pair_with_paths(operation, option)
             steps |= {path: step for path, step in written if isinstance(step, ClusterStep)}
