@@ -458,6 +458,9 @@ EXTERNAL_PHRASES = {
     ("harness/report/text/stacks.py", "created by"),
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
+    ("harness/base/crash_log_parser.py", "Fatal Python error"),
+    ("harness/base/error_reports.py", "Caused by"),  # Java.
+    ("harness/base/error_reports.py", "Exception in thread"),
     ("harness/results/error_findings.py", "runtime error"),  # Go.
     ("apps/compose/containers/project.py", "already exists"),  # containerd.
     ("systems/databases/sql/session.py", "is not available"),  # PostgreSQL, about an extension.

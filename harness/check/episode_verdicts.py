@@ -22,7 +22,7 @@ from weaklink.checker.proof.symptoms import (
     is_missing_failover,
 )
 from weaklink.checker.run.coverage import FAILOVER_REMEDY
-from weaklink.harness.base.durations import SECOND, format_duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.text import strip_control_chars
 from weaklink.harness.history.history import History
@@ -38,6 +38,7 @@ from weaklink.harness.results.episode_table import (
     merge_rows,
 )
 from weaklink.harness.results.headlines import describe_outcome, first_clause
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.harness.results.outcomes import (
     COMPLETENESS_CHECK,
     END_OF_RUN_CHECKS,
@@ -59,6 +60,7 @@ from weaklink.nemesis.recorded.episodes import (
 NO_FAILOVER = Symptom(Promise.FAILOVER, "no failover")
 MIN_SHOWN_RECOVERY = SECOND  # The service check cannot time a quicker recovery well.
 MAX_DETAIL_LINES = 12  # Enough for the end of a stack trace.
+LOG_DELAY = 250 * MS  # A line gets the time at which Weaklink noticed it, which is later.
 _NOT_DURABLE_REMEDY = (
     "If a node is meant to come back empty, because it keeps its state in memory, set "
     "`durable: false` under `system`."
@@ -91,6 +93,7 @@ def tabulate_run(
     history: History,
     results: Mapping[str, CheckResult],
     outcomes: Mapping[str, CheckOutcome],
+    logged_errors: Sequence[LoggedError] = (),
 ) -> EpisodeTable:
     """Return the table of a run's own visits. Its findings do not say where they are saved."""
     if not plan.has_episodes:
@@ -102,7 +105,7 @@ def tabulate_run(
         make_visit_row(plan, visit, is_checked=index < checked_count)
         for index, visit in enumerate(visits)
     ]
-    findings = []
+    timed_findings = []
     for violation in violations:
         outcome = outcomes[violation.check]
         index = _blame_visit(visits, violation)
@@ -110,18 +113,41 @@ def tabulate_run(
             rows[index] = _mark_violation(rows[index], violation.symptom, outcome)
         if outcome.exit_code == EXIT_FAILED and not outcome.missing_findings:
             visit = None if index is None else visits[index]
-            findings.append(_describe_violation(plan, violation, outcome, visit))
+            finding = _describe_violation(plan, violation, outcome, visit)
+            timed_findings.append((_find_time(violation, history), finding))
     if "coverage" in outcomes and any(map(is_missing_failover, outcomes["coverage"].findings)):
-        findings += list_missing_failovers(plan, visits)
+        timed_findings += [
+            (history.end_time, finding) for finding in list_missing_failovers(plan, visits)
+        ]
     return EpisodeTable(
         merge_rows(rows),
-        merge_findings(findings),
+        merge_findings(_attach_errors(timed_findings, logged_errors)),
         _list_unfinished(plan, visits),
         ops=len(history.calls),
         load=next(
             (each.outcome.load for each in visits if each.outcome and each.outcome.load), None
         ),
     )
+
+
+def _find_time(violation: _Violation, history: History) -> Nanos:
+    """Return when a wrong answer was given. Any other failure lasts to the end of its run."""
+    is_answer = violation.symptom.promise in (Promise.ANSWERS, Promise.WRITES_KEPT)
+    return violation.anomaly.window[1] if is_answer and violation.anomaly else history.end_time
+
+
+def _attach_errors(
+    timed_findings: Sequence[tuple[Nanos, EpisodeFinding]], errors: Sequence[LoggedError]
+) -> list[EpisodeFinding]:
+    """Return the findings, each with the errors of which it is the first to follow."""
+    findings = [finding for _, finding in timed_findings]
+    times = [(time, index) for index, (time, _) in enumerate(timed_findings)]
+    for error in errors:
+        if later := [(time, index) for time, index in times if error.time_ns <= time + LOG_DELAY]:
+            _, index = min(later)
+            earlier_errors = findings[index].logged_errors
+            findings[index] = replace(findings[index], logged_errors=(*earlier_errors, error))
+    return findings
 
 
 def _count_checked_visits(

@@ -14,6 +14,7 @@ from weaklink.harness.interfaces.driver import DriverResult
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.logged_errors import LoggedError
 
 # The CPU time limit of each check in a run with `max_events`.
 _CHECK_BASE_TIME = 3 * SECOND
@@ -21,7 +22,10 @@ _CHECK_TIME_PER_EVENT = 50 * US
 
 
 class FinishedRun(Struct, frozen=True):
-    """A test that the driver has finished. `alarm` is set if `stop_on` stopped it."""
+    """A test that the driver has finished.
+
+    `alarm` is set if `stop_on` stopped it. `logged_errors` are those in the nodes' saved logs.
+    """
 
     plan: Plan
     test: build.RunnableTest
@@ -29,6 +33,7 @@ class FinishedRun(Struct, frozen=True):
     driver_result: DriverResult
     alarm: ViolationAlarm | None
     secrets: SecretRedactor
+    logged_errors: tuple[LoggedError, ...] = ()
 
     @property
     def is_complete(self) -> bool:

@@ -46,6 +46,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.text.evidence import collect_evidence
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.episode_table import EpisodeTable
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.harness.results.outcomes import (
     COMPLETENESS_CHECK,
     EVIDENCE_CHECK,
@@ -85,6 +86,7 @@ class _SavedFacts(Struct, frozen=True):
     accepted_reason: str = ""
     build: ProgramBuild = ProgramBuild()
     episode_table: EpisodeTable = EpisodeTable()
+    logged_errors: tuple[LoggedError, ...] = ()
 
 
 def recheck_run(
@@ -191,7 +193,7 @@ def _tabulate_again(run: CheckedRun) -> CheckedRun:
     saved = run.episode_table
     if len(saved.runs) > 1:
         return run
-    table = tabulate_run(run.plan, run.history, run.results, run.outcomes)
+    table = tabulate_run(run.plan, run.history, run.results, run.outcomes, run.logged_errors)
     graphs = {(each.symptom, each.summary): each.graph for each in saved.findings}
     findings = []
     for finding in table.findings:
@@ -251,6 +253,7 @@ def _restore_run(run_dir: Path, run: StoredRun) -> CheckedRun:
         accepted_reason=saved.accepted_reason,
         build=saved.build,
         episode_table=verify_table(saved.episode_table, run_dir),
+        logged_errors=saved.logged_errors,
     )
 
 

@@ -58,6 +58,11 @@ def format_fields(fields: Mapping[str, str]) -> list[str]:
     return [f"{label + ':':<{_LABEL_WIDTH}} {text}" for label, text in fields.items() if text]
 
 
+def format_field_lines(label: str, lines: Sequence[str]) -> list[str]:
+    """Format a field of `format_fields` whose text has any number of lines."""
+    return format_rows({f"{label + ':':<{_LABEL_WIDTH - 1}}": lines})
+
+
 def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
     """Format a two-column table, with each key on the left and its lines on the right."""
     width = max(map(len, rows), default=0)

@@ -30,6 +30,7 @@ from weaklink.harness.cli.layout import (
     TEXT_WIDTH,
     format_block,
     format_exit_counts,
+    format_field_lines,
     format_fields,
     format_rows,
     format_status_line,
@@ -47,6 +48,7 @@ from weaklink.harness.report.text.episode_table import (
     format_table,
 )
 from weaklink.harness.report.text.evidence import describe_evidence, describe_gap_counts
+from weaklink.harness.report.text.logged_errors import describe_errors_before, describe_other_errors
 from weaklink.harness.report.text.performance import (
     describe_long_startup,
     describe_slowdown,
@@ -63,6 +65,7 @@ from weaklink.harness.report.text.warnings import (
 from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.error_findings import find_crash_cause
 from weaklink.harness.results.headlines import append_cause, capitalize_sentence
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.harness.results.outcomes import (
     EVIDENCE_CHECK,
     CheckOutcome,
@@ -141,6 +144,7 @@ def format_run_summary(
         body += format_rows(_select_caveats(outcome))
     else:
         body += format_checks(outcome.results, evidence, outcome.nearby_faults)
+    body += format_other_errors(outcome.logged_errors, table, outcome.directory)
     if outcome.error:
         body += _format_error(outcome.error, plan, has_verdicts=bool(outcome.results))
     system = describe_system(plan, outcome.driver)
@@ -172,11 +176,19 @@ def format_findings(table: EpisodeTable, runs_dir: Path | None) -> list[str]:
             graph = str(runs_dir / finding.run / finding.graph)
         fields = {"Seen in": describe_episodes(finding), "Graph": graph, "Again": finding.command}
         texts = [*finding.details, *wrap(finding.remedy, TEXT_WIDTH)]
-        details = [*map(strip_control_chars, texts), *format_fields(fields)]
+        logged = format_field_lines("Logged", describe_errors_before(finding))
+        details = [*map(strip_control_chars, texts), *logged, *format_fields(fields)]
         lines.append(f"{number}. {capitalize_sentence(describe_finding(finding))}")
         lines += [f"   {line}" for line in details]
         lines.append("")
     return lines
+
+
+def format_other_errors(
+    errors: Sequence[LoggedError], table: EpisodeTable, run_dir: Path | None
+) -> list[str]:
+    """Format the errors in the logs of a test that none of its findings shows."""
+    return format_field_lines("Logged", describe_other_errors(errors, table, run_dir))
 
 
 def _is_explained_by_findings(outcome: RunResult) -> bool:

@@ -21,6 +21,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverStatus
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.episode_table import EpisodeTable, merge_tables
+from weaklink.harness.results.logged_errors import merge_logged_errors
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.saved_report import save_test_result
@@ -203,7 +204,8 @@ def _conclude(plan: Plan, results: Sequence[RunResult], duration_s: float) -> Ru
         note for result in others for note in result.notes if note.code == NoteCode.NO_STORED_FILES
     ]
     notes = tuple(dict.fromkeys((*main.notes, *missing_files, *errors)))
-    main = replace(main, episode_table=table, notes=notes)
+    logged = merge_logged_errors(error for result in in_order for error in result.logged_errors)
+    main = replace(main, episode_table=table, notes=notes, logged_errors=logged)
     if not main.error:
         main = save_test_result(main, others)
     return main

@@ -2,8 +2,8 @@
 
 - One run: `outcomes` compares the verdicts with the plan. `run_result` is the summary that is
   saved, and `checked_run` adds the history and the proofs for reports. `program_build` says
-  which programs ran. `episode_table` has the verdict of each episode. `run_directory` has the
-  files.
+  which programs ran. `episode_table` has the verdict of each episode. `logged_errors`
+  groups the exceptions in its logs. `run_directory` has the files.
 - A failure: `signature` identifies it, `attribution` guesses its cause, and `repro_command` says
   how to repeat it. `former_signatures` migrates those of format 1. `failure_rate` says how often
   it occurs, and `fix_tracker` when it is fixed.

@@ -19,6 +19,7 @@ from weaklink.harness.interfaces.workload import SystemInfo
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeTable
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.harness.results.outcomes import CheckOutcome, primary_failures
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
@@ -59,6 +60,7 @@ class CheckedRun(Struct, frozen=True):
         accepted_reason: Why the user has accepted the run's failure, or "".
         build: The commit, and the digest of the programs that ran.
         episode_table: The verdicts of the episodes, and the distinct findings of the test.
+        logged_errors: The exceptions, panics and aborts in the logs of the test's nodes.
     """
 
     directory: Path
@@ -81,6 +83,7 @@ class CheckedRun(Struct, frozen=True):
     accepted_reason: str = ""
     build: ProgramBuild = ProgramBuild()
     episode_table: EpisodeTable = EpisodeTable()
+    logged_errors: Sequence[LoggedError] = ()
 
     @property
     def exit_code(self) -> int:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from weaklink.checker.interface import Verdict, worst_verdict
 from weaklink.checker.proof.symptoms import Promise, Symptom
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.results.logged_errors import LoggedError, merge_logged_errors
 from weaklink.nemesis.recorded.episodes import Load
 
 
@@ -108,6 +109,7 @@ class EpisodeFinding(Struct, frozen=True):
         run: The name of the run's directory. The runs of a test are in one directory.
         graph: The path of its graph in the run's directory, or "".
         command: The command that repeats it.
+        logged_errors: What the nodes logged before any of its occurrences.
     """
 
     symptom: Symptom
@@ -123,6 +125,7 @@ class EpisodeFinding(Struct, frozen=True):
     run: str = ""
     graph: str = ""
     command: str = ""
+    logged_errors: tuple[LoggedError, ...] = ()
 
     def is_repeated_by(self, later: EpisodeFinding) -> bool:
         """Return whether a later finding is another occurrence of this one.
@@ -195,7 +198,8 @@ def merge_findings(findings: Iterable[EpisodeFinding]) -> tuple[EpisodeFinding, 
         for index, earlier in enumerate(distinct):
             if earlier.is_repeated_by(finding):
                 episodes = _join_distinct(earlier.episodes, finding.episodes)
-                distinct[index] = replace(earlier, episodes=episodes)
+                errors = merge_logged_errors((*earlier.logged_errors, *finding.logged_errors))
+                distinct[index] = replace(earlier, episodes=episodes, logged_errors=errors)
                 break
         else:
             distinct.append(finding)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import re
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -77,16 +77,33 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
     Raises:
         UserError: If the log cannot be read, or is a link that leads out of `run_dir`.
     """
-    log_path = run_dir / node / NODE_LOG_FILE
-    times_path = run_dir / node / LOG_TIMES_FILE
-    ensure_inside(run_dir, log_path, times_path)
-    text = ANSI_COLOR.sub("", safe_read_bytes(log_path).decode(errors="replace"))
+    text, samples = read_log_text(run_dir, node)
     texts = [line.removesuffix("\r") for line in text.removesuffix("\n").split("\n") if text]
-    samples = safe_read_json(times_path, _SizeSamples) if times_path.exists() else []
     timed = _timestamp_from_prefixes(texts)
     if samples:
         timed = _apply_live_prefixes(node, _timestamp_from_samples(texts, samples))
     return [LogLine(node, time, number, text) for number, (time, text) in enumerate(timed, 1)]
+
+
+def read_log_text(run_dir: Path, node: NodeId) -> tuple[str, _SizeSamples]:
+    """Return a node's log without colors, and its line counts over time.
+
+    Raises:
+        UserError: As `read_node_log` does.
+    """
+    log_path = run_dir / node / NODE_LOG_FILE
+    times_path = run_dir / node / LOG_TIMES_FILE
+    ensure_inside(run_dir, log_path, times_path)
+    text = ANSI_COLOR.sub("", safe_read_bytes(log_path).decode(errors="replace"))
+    return text, safe_read_json(times_path, _SizeSamples) if times_path.exists() else []
+
+
+def find_line_time(samples: _SizeSamples, number: int) -> Nanos:
+    """Return the time of the first sample that includes a line, or 0 if there are no samples."""
+    if not samples:
+        return 0
+    _, time = samples[min(bisect_left(samples, (number,)), len(samples) - 1)]
+    return time
 
 
 def separate_stack_dumps(lines: Iterable[LogLine]) -> tuple[list[LogLine], list[list[LogLine]]]:

@@ -22,6 +22,7 @@ from weaklink.harness.interfaces.server_settings import DatabaseSettings
 from weaklink.harness.machine.installer.spec import InstalledPackage
 from weaklink.harness.results.circumstances import Circumstances
 from weaklink.harness.results.episode_table import EpisodeTable
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
@@ -107,6 +108,7 @@ class RunResult(RunObservations, frozen=True):
         circumstances: Those of the occurrences of each unexpected violation, by signature.
         episode_table: The verdicts of the episodes, and the distinct findings. If the test
             continued with other clusters after this run had failed, it covers their runs too.
+        logged_errors: The exceptions, panics and aborts in the nodes' logs, also of those runs.
     """
 
     plan: str
@@ -139,6 +141,7 @@ class RunResult(RunObservations, frozen=True):
     build: ProgramBuild = ProgramBuild()
     circumstances: Mapping[str, tuple[Circumstances, ...]] = {}
     episode_table: EpisodeTable = EpisodeTable()
+    logged_errors: tuple[LoggedError, ...] = ()
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

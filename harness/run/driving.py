@@ -20,6 +20,7 @@ from weaklink.harness.build import build
 from weaklink.harness.build.online_checks import OnlineChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.check.finished_run import FinishedRun, has_forbidden_patterns
+from weaklink.harness.check.log_errors import find_logged_errors
 from weaklink.harness.clients.padding import strip_padding
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -159,6 +160,8 @@ def run_and_record(
             )
     alarm = driven.alarm if plan.stops_at_violation else None  # Otherwise the run had its ending.
     run = FinishedRun(plan, test, history, driver_result, alarm, secrets)
+    if run_dir and test.capabilities.runs_processes:
+        run = replace(run, logged_errors=find_logged_errors(run_dir.path, history))
     if run_dir and driver_result.exits:
         save_exits(run_dir, driver_result.exits, is_complete=run.is_complete)
     return run

@@ -284,6 +284,7 @@ def _as_checked_run(
         accepted_reason=outcome.accepted_reason,
         build=outcome.build,
         episode_table=outcome.episode_table,
+        logged_errors=outcome.logged_errors,
     )
 
 

@@ -167,6 +167,7 @@ def check_saved_run(
         gaps = tuple(gap for outcome in outcomes.values() for gap in outcome.gaps)
         evidence = replace(evidence, gaps=gaps)
     lines += summary.format_checks(outcomes, evidence)
+    lines += summary.format_other_errors(rechecked.logged_errors, rechecked.episode_table, run_dir)
     lines += [f"Note: {note}" for note in rechecked.warnings]
     lines += ["", *format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
     print_indented(lines)

@@ -52,6 +52,7 @@ from weaklink.harness.report.text.fault_table import (
     describe_outages,
     describe_recovery_times,
 )
+from weaklink.harness.report.text.logged_errors import describe_other_errors
 from weaklink.harness.report.text.markdown import remove_backticks
 from weaklink.harness.report.text.performance import tabulate_performance
 from weaklink.harness.report.text.verdicts import (
@@ -160,6 +161,7 @@ def write_run_page(
         "plot_command": plot_command,
         "recording_hint": run.recording_hint,
         "notes": list(map(sanitize_line, notes)),
+        "logged_errors": describe_other_errors(run.logged_errors, run.episode_table, run.directory),
         "files": _list_run_files(run.directory),
     }
 

@@ -66,6 +66,9 @@ def _format_finding(item: OverviewFinding) -> Iterator[str]:
     yield " · ".join(parts)
     if finding.details:
         yield format_code_block("\n".join(finding.details))
+    if item.logged_errors:
+        yield "Logged before it:"
+        yield format_code_block("\n".join(item.logged_errors))
     if finding.remedy:
         yield f"Remedy: {escape_markdown(finding.remedy)}"
     if finding.command:

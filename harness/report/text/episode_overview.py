@@ -21,6 +21,7 @@ from weaklink.harness.report.text.episode_table import (
     format_cell,
     list_episodes_not_run,
 )
+from weaklink.harness.report.text.logged_errors import describe_errors_before
 from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeRow, EpisodeTable
 from weaklink.harness.results.headlines import capitalize_sentence
 from weaklink.harness.results.saved_table import get_runs_directory
@@ -78,6 +79,11 @@ class OverviewFinding(Struct, frozen=True):
     def episodes(self) -> str:
         """Where it was seen."""
         return describe_episodes(self.finding)
+
+    @property
+    def logged_errors(self) -> list[str]:
+        """The lines about the errors that the nodes logged before it."""
+        return describe_errors_before(self.finding)
 
     def link_to(self, name: str) -> str:
         """Return the relative URL of a file in the directory of its run, or "" if there is none."""

@@ -57,6 +57,7 @@ from weaklink.harness.report.text.failure_faults import (
 )
 from weaklink.harness.report.text.failure_steps import ReportedStep, describe_ranked_steps
 from weaklink.harness.report.text.log_selection import select_lines_around, select_outage_lines
+from weaklink.harness.report.text.logged_errors import describe_other_errors
 from weaklink.harness.report.text.stacks import ReportedStacks, select_stacks
 from weaklink.harness.report.text.warnings import describe_seeded_bugs, has_invariant_violation
 from weaklink.harness.report.transaction_text import format_transaction
@@ -72,6 +73,7 @@ from weaklink.harness.results.headlines import (
     format_error_headline,
     format_headline,
 )
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.harness.results.node_logs import LogLine, read_all_logs, separate_stack_dumps
 from weaklink.harness.results.outcomes import INVARIANTS_CHECK, CheckOutcome, primary_failures
 from weaklink.harness.results.replay_result import ReplayResult
@@ -193,6 +195,7 @@ class FailureReport(Struct, frozen=True):
     earlier_faults: int = 0
     steps: tuple[ReportedStep, ...] = ()
     logs: tuple[LogLine, ...] = ()
+    logged_errors: tuple[LoggedError, ...] = ()
     stacks: tuple[ReportedStacks, ...] = ()
     ruled_out: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
@@ -316,6 +319,7 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
         steps=steps if anomaly or divergence or check == INVARIANTS_CHECK else (),
         divergence=divergence,
         logs=log_lines,
+        logged_errors=tuple(run.logged_errors),
         stacks=select_stacks(failure_fields, dumps),
         ruled_out=tuple(
             blame.find_ruled_out_causes(
@@ -653,6 +657,9 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
         guest_run=shlex.quote(str(run_dir)) if can_be_packed else "",
         has_links=has_links,
         other_link=other_link if other_link and (run_dir / other_link).is_file() else "",
+        logged_errors="\n".join(
+            describe_other_errors(report.logged_errors, report.episode_table, run_dir)
+        ),
         logs="\n".join(
             f"{format_time(line.time):>9} {line.node}: {line.text}" for line in report.logs
         ),

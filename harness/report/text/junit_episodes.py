@@ -17,6 +17,7 @@ from weaklink.harness.report.text.episode_table import (
     list_cells,
     list_episodes_not_run,
 )
+from weaklink.harness.report.text.logged_errors import describe_errors_before
 from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeRow
 from weaklink.harness.results.run_result import RunResult
 
@@ -67,6 +68,7 @@ def describe_findings(
     for number, finding in findings:
         yield f"{number}. {describe_finding(finding)}"
         yield from (f"   {line}" for line in (*finding.details, *finding.remedy.splitlines()))
+        yield from (f"   {line}" for line in describe_errors_before(finding))
         yield f"   Seen in: {describe_episodes(finding)}"
         if run.directory and finding.graph:
             yield f"   Graph: {run.directory.parent / finding.run / finding.graph}"
