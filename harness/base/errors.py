@@ -37,6 +37,7 @@ class ErrorFields(TypedDict, total=False):
         node: The node or job that failed.
         host: The host on which the error occurred.
         program: The program, library or file that is missing or that failed.
+        command: The command line of a node that did not start.
         library: The PyPI package that is missing.
         operation: The name of the client operation that failed.
         path: The file that contains the error.
@@ -59,6 +60,7 @@ class ErrorFields(TypedDict, total=False):
     node: str
     host: str
     program: str
+    command: str
     library: str
     operation: str
     path: str
@@ -93,12 +95,18 @@ class ErrorInfo:
     fields: ErrorFields = field(default_factory=ErrorFields)
 
     def __str__(self) -> str:
-        """Return the message, followed by the end of the log and the hint."""
+        """Return the message, followed by the end of the log, the command and the hint."""
         text = self.message
         fields = self.fields
         if "log_tail" in fields:
             text += f"; last lines of {fields.get('log_path', 'its log')}: {fields['log_tail']}"
-        return f"{text}\n{fields['hint']}" if fields.get("hint") else text
+        return "\n".join([text, *self.list_notes()])
+
+    def list_notes(self) -> list[str]:
+        """Return the lines that follow the message: the command, and the hint."""
+        command = self.fields.get("command")
+        hints = self.fields.get("hint", "").splitlines()
+        return [f"Command: {command}", *hints] if command else hints
 
     def with_context(self, prefix: str = "", **fields: Unpack[ErrorFields]) -> ErrorInfo:
         """Return a copy with `prefix` before the message, and with additional fields."""

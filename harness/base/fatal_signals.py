@@ -47,6 +47,17 @@ def may_be_refusal(exit_status: int | None) -> bool:
     return fatal_signal is None or fatal_signal in REFUSAL_SIGNALS
 
 
+def explain_exit_status(exit_status: int) -> str:
+    """Describe an exit status like `describe_exit_status`, and add the name of its signal.
+
+    >>> [explain_exit_status(status) for status in (-11, 139, 1)]
+    ['signal 11, SIGSEGV', 'exit code 139, SIGSEGV', 'exit code 1']
+    """
+    number = find_fatal_signal(exit_status) or -exit_status
+    names = [known.name for known in signal.Signals if known == number]
+    return ", ".join([describe_exit_status(exit_status), *names])
+
+
 def describe_exit_status(exit_status: int) -> str:
     """Describe an exit code or a negated signal number, as in "exit code 1" or "signal 11"."""
     return f"signal {-exit_status}" if exit_status < 0 else f"exit code {exit_status}"

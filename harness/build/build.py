@@ -22,6 +22,7 @@ from msgspec import Struct
 from weaklink.checker.interface import Checker
 from weaklink.harness.analysis.health_check import OperationHealthCheck
 from weaklink.harness.build.ambiguities import warn_about_ambiguities
+from weaklink.harness.build.default_driver import apply_default_driver
 from weaklink.harness.build.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.system_config import log_rules
@@ -95,7 +96,7 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
     Raises:
         PlanError: With every problem, each with its line and its path.
     """
-    parsed = PlanDraft(source, overrides).parse()
+    parsed = apply_default_driver(PlanDraft(source, overrides).parse())
     builder = PlanBuilder.from_parsed(parsed, imports_plugins=False)
     warn_about_ambiguities(builder.plan, parsed.tree)
     warn_about_unsent_operations(builder.plan, builder.system, builder.workload, parsed.tree)
@@ -109,7 +110,7 @@ def load_built_plan(
 
     Turn off `warns` for a saved plan, which the user did not write.
     """
-    parsed = PlanDraft(source, overrides).parse()
+    parsed = apply_default_driver(PlanDraft(source, overrides).parse())
     built = PlanBuilder.from_parsed(parsed, imports_plugins=True).to_built_plan()
     parsed.require_valid(built.workload_builder.check_runnable())
     if warns:

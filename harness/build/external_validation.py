@@ -33,26 +33,32 @@ def check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Option
     """Yield an error for each driver or fault that an external program or database cannot use."""
     if isinstance(system, SupportsDriverCheck):
         yield from system.check_driver(plan)
-    elif plan.driver.is_simulated and (message := _explain_no_simulation(plan, system)):
+    elif plan.driver.is_simulated and (message := explain_no_simulation(plan, system)):
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
 
     if not isinstance(plan.hosts, str) and not plan.driver.is_simulated:
         services = map(system.service_of, all_node_ids(system))
         if any(service.node_settings.packages for service in services):
             yield OptionError(("hosts",), REMOTE_PACKAGES_PROBLEM, OptionCode.UNSUPPORTED)
+        if system.node_settings.hostnames:
+            message = "Weaklink does not name remote hosts: remove the program's `hostname`"
+            yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
 
     for section in plan.sections:
         yield from section.check_external_system(plan, system)
     yield from _check_faults(plan, system)
 
 
-def _explain_no_simulation(plan: Plan, system: ExternalSystem) -> str:
+def explain_no_simulation(plan: Plan, system: ExternalSystem) -> str:
     """Return why a system cannot run with `driver: sim`, or "" if it can."""
     for node in all_node_ids(system):
         service = system.service_of(node)
         if service.capabilities.simulation is SimulationSupport.NONE:
             supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
             return f"{service.name!r} cannot be simulated ({supported}): use `driver: live`"
+    settings = system.node_settings
+    if settings.hostnames or (settings.fixed_ports and not settings.share_localhost):
+        return "simulated nodes have no `hostname`, and cannot share a port: use `driver: live`"
     kind = select_driver(plan.driver, system)
     if not is_driver_installed(kind):
         return (

@@ -37,13 +37,15 @@ def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
     return _load_each(names, overrides, load_plan)
 
 
-def load_plans_or_systems(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
-    """Load plans like `load_plans`, but let a plan of services lack a workload.
+def load_plans_or_systems(
+    names: Sequence[str], overrides: PlanOverrides
+) -> tuple[list[Plan], list[ValidationIssue]]:
+    """Return the valid plans and the problems of the others. A plan of services needs no workload.
 
     Such a plan gets its requests from elsewhere, as with `weaklink.start`. Only its system is
     validated, and its workload is `NO_WORKLOAD`.
     """
-    return _load_each(names, overrides, _load_plan_or_system)
+    return _try_loading_each(names, overrides, _load_plan_or_system)
 
 
 def _load_plan_or_system(path: Path, overrides: Sequence[str | FieldOverride]) -> Plan:
@@ -107,6 +109,17 @@ def _load_each(
 
     Raise a single PlanError with the problems of all the plans.
     """
+    plans, issues = _try_loading_each(names, overrides, load)
+    if issues:
+        raise PlanError(issues)
+    return plans
+
+
+def _try_loading_each(
+    names: Sequence[str],
+    overrides: PlanOverrides,
+    load: Callable[[Path, Sequence[str | FieldOverride]], T],
+) -> tuple[list[T], list[ValidationIssue]]:
     plans: list[T] = []
     issues: dict[ValidationIssue, None] = {}  # An ordered set: a bad flag repeats for every plan.
     for name in omit_accepted_files(names):
@@ -120,9 +133,7 @@ def _load_each(
                 plans += load_cells(path, overrides, load)
             except PlanError as error:
                 issues |= dict.fromkeys(error.issues)
-    if issues:
-        raise PlanError(list(issues))
-    return plans
+    return plans, list(issues)
 
 
 def load_cells(

@@ -80,13 +80,13 @@ def _resolve_url(base: str, path: str) -> tuple[httpx.URL, str]:
 def _complete_headers(
     origin: Origin, method: str, url: str, headers: HeaderPairs, content_type: str, size: int
 ) -> httpx.Headers:
-    common = httpx.Headers(origin.headers)
+    common = httpx.Headers(origin.headers, encoding="utf-8")
     request = httpx.Request(method, url, headers=common, content=bytes(size))
     if content_type:
         request.headers.setdefault("Content-Type", content_type)
     if origin.advertised_address and request.url.port and "host" not in common:
         request.headers["Host"] = f"{origin.advertised_address}:{request.url.port}"
-    request.headers.update(headers)
+    request.headers.update(httpx.Headers(headers, encoding="utf-8"))
     return request.headers
 
 

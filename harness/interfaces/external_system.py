@@ -294,6 +294,10 @@ class ExternalSystem(System):
         others = [name for name in all_node_ids(self) if name != bootstrap_node]
         return [[bootstrap_node], others] if bootstrap_node else [others]
 
+    def is_simulated_by_default(self) -> bool:
+        """Return whether a plan without a `driver` is simulated, if the capabilities allow that."""
+        return True
+
     def url_placeholders(self, addresses: NodeAddresses) -> Mapping[str, str]:
         """Return each node's URL by name, for placeholders such as `{n1}` in commands.
 

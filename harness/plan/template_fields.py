@@ -13,7 +13,7 @@ from weaklink.nemesis.catalog import EXEC
 _PROGRAM_FIELD = re.compile(
     r"(\.system|\.nemesis\.\d+\.to)(\.services\.[^.]+)?\."
     r"(command|files|environment|peer_format|join|post_start|backup|restore|healthcheck|role|dump"
-    r"|init|bootstrap_command|url|certificate|stub"
+    r"|init|bootstrap_command|url|certificate|stub|hostname|lists"
     r"|form|on_each_start|membership|transfer|maintenance"
     r"|client(?!\.sql\.setup\b|\.text\..*\.(not_found_on|fail_on)\b))\b"
 )

@@ -99,7 +99,9 @@ def summarize_errors(errors: Sequence[ErrorInfo]) -> str:
         if error.message in parts:
             continue
         fields = error.fields.copy()
-        hints += fields.pop("hint", "").splitlines()
+        hints += error.list_notes()
+        fields.pop("hint", "")
+        fields.pop("command", "")
         if "log_tail" in fields:
             lines = fields.pop("log_tail").split("\n")
             new_lines = [line for line in lines if not line or line not in shown_lines]

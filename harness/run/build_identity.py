@@ -132,7 +132,9 @@ def _list_imported_names(source: bytes) -> Iterator[str]:
 
 
 def _hash_package(directory: Path) -> str:
-    return _hash_lines(_hash_file(path) for path in sorted(directory.rglob("*.py")))
+    """Return the digest of a Python package, or of a directory on a Java class path."""
+    files = (path for path in directory.rglob("*") if path.suffix in (".py", ".class", ".jar"))
+    return _hash_lines(map(_hash_file, sorted(files)))
 
 
 def _hash_file(path: Path) -> str:

@@ -13,6 +13,11 @@ from weaklink.harness.drivers.live.platforms.capability_probe import parse_modul
 
 # A word of a shell command that may be a path. White space or an operator delimits it.
 _SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
+# The options of `java` whose value is a list of directories and archives, as in `classes:lib/*`.
+_CLASS_PATH_OPTIONS = ("-cp", "-classpath", "--class-path", "--module-path")
+_CLASS_PATH = re.compile(
+    rf"""(?<!\S)(?P<option>(?:{"|".join(_CLASS_PATH_OPTIONS)})[\s=]+['"]?)(?P<paths>[^\s'"]+)"""
+)
 # Files that an interpreter runs, and that therefore need not be executable.
 _SCRIPT_SUFFIXES = tuple(".py .pyz .js .mjs .cjs .ts .jar .dll .rb .php .pl .lua .exs .sh".split())
 
@@ -30,13 +35,18 @@ def resolve_file_paths(
     """
 
     def resolve(word: str) -> str:
-        if not _names_local_file(word, node_files, ""):
-            return word
-        if upload_directory:
-            return upload_directory + os.path.abspath(word)
-        return str(Path(word).absolute())
+        return make_absolute(word) if _names_local_file(word, node_files, "") else word
 
-    return [_replace_words(str(argument), resolve) for argument in command]
+    def resolve_class_path_entry(entry: str) -> str:
+        return make_absolute(entry) if _names_local_classes(entry, node_files, "") else entry
+
+    def make_absolute(path: str) -> str:
+        if upload_directory:
+            return upload_directory + os.path.abspath(path)
+        return str(Path(path).absolute())
+
+    arguments = _replace_class_paths(command, resolve_class_path_entry)
+    return [_replace_words(argument, resolve) for argument in arguments]
 
 
 def list_named_files(
@@ -44,6 +54,13 @@ def list_named_files(
 ) -> list[str]:
     """Return the absolute path of each file that a command names relative to `cwd`."""
     words = [word for word in _list_words(command) if _names_local_file(word, node_files, cwd)]
+
+    def record_class_path_entry(entry: str) -> str:
+        if _names_local_classes(entry, node_files, cwd):
+            words.append(entry.removesuffix("*"))
+        return entry
+
+    _replace_class_paths(command, record_class_path_entry)
     return [os.path.abspath(os.path.join(cwd, word)) for word in words]
 
 
@@ -95,6 +112,34 @@ def _replace_words(argument: str, replace: Callable[[str], str]) -> str:
         flag, equals, value = argument.partition("=")
         return flag + equals + replace(value)
     return replace(argument)
+
+
+def _replace_class_paths(command: Sequence[str | int], replace: Callable[[str], str]) -> list[str]:
+    """Apply `replace` to each entry of the class paths in a command, even in a shell command.
+
+    >>> _replace_class_paths(["java", "-cp", "a:b/*", "c:d", "--module-path=e"], str.upper)
+    ['java', '-cp', 'A:B/*', 'c:d', '--module-path=E']
+    """
+
+    def replace_entries(paths: str) -> str:
+        return ":".join(map(replace, paths.split(":")))
+
+    def replace_match(match: re.Match[str]) -> str:
+        return match["option"] + replace_entries(match["paths"])
+
+    return [
+        replace_entries(argument)
+        if previous in _CLASS_PATH_OPTIONS
+        else _CLASS_PATH.sub(replace_match, argument)
+        for previous, argument in pairwise(["", *map(str, command)])
+    ]
+
+
+def _names_local_classes(entry: str, node_files: Collection[str], cwd: str) -> bool:
+    """Return whether an entry of a class path is a relative path to something of the user's."""
+    if not entry or entry in node_files or os.path.isabs(entry):
+        return False
+    return os.path.exists(os.path.join(cwd, entry.removesuffix("*") or "."))
 
 
 def _names_local_file(word: str, node_files: Collection[str], cwd: str) -> bool:

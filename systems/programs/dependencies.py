@@ -31,13 +31,15 @@ def unknown_service_error(path: OptionPath, name: str, known: Collection[str]) -
 
 
 def _referenced_services(service: ServiceOptions, names: Collection[str]) -> list[str]:
-    """Return those of `names` that appear in the placeholders of `service`."""
+    """Return those of `names` that appear in the placeholders or the `lists` of `service`."""
     if isinstance(service, AuxiliaryService):
         return []
     spec = {**dump_options(service), "depends_on": None, "logs": None}
     referenced = set(
         re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password|_name)?\}", str(spec))
     )
+    if isinstance(service, ProgramService):
+        referenced |= {entry.of.replace("-", "_") for entry in service.lists.values()}
     return sorted(name for name in names if name.replace("-", "_") in referenced)
 
 

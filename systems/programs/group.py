@@ -41,6 +41,7 @@ from weaklink.nemesis.tolerance import DURABILITY_FAULTS, NOT_DURABLE
 from weaklink.systems.databases.server import BuiltInDatabase
 from weaklink.systems.programs.commands import capture_command
 from weaklink.systems.programs.dependencies import unknown_service_error
+from weaklink.systems.programs.fixed_addresses import are_distinct
 from weaklink.systems.programs.placeholders import empty_placeholders, make_service_placeholders
 from weaklink.systems.programs.program import ProgramSystem
 from weaklink.systems.programs.request_validation import check_and_route_request
@@ -118,7 +119,17 @@ class ServiceGroup(MultiServiceSystem):
             for adapter in adapters.values()
             for service in adapter.node_settings.host_services
         )
-        self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
+        fixed_ports: dict[NodeId, Mapping[str, int]] = {}
+        hostnames: dict[NodeId, str] = {}
+        for name in self.services:
+            fixed_ports |= adapters[name].node_settings.fixed_ports
+            hostnames |= adapters[name].node_settings.hostnames
+        self.node_settings = NodeSettings(
+            fixed_ports=fixed_ports,
+            hostnames=hostnames,
+            share_localhost=are_distinct(fixed_ports),
+            host_services=host_services,
+        )
         # The working directory and environment of each launched node.
         self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
         self._programs = [
@@ -300,7 +311,12 @@ class ServiceGroup(MultiServiceSystem):
         service = self.service_of(node.name)
         peers = {name: addresses[name] for name in all_node_ids(service) if name in addresses}
         if isinstance(service, ProgramSystem):
-            service.set_service_placeholders(self.url_placeholders(addresses))
+            told = service.select_addresses(node, addresses)
+            by_service = {
+                name: [told[member] for member in members]
+                for name, members in self.services.items()
+            }
+            service.set_service_placeholders(self.url_placeholders(told), by_service)
         launch = service.launch(node, peers, directory)
         working_directory = service.node_settings.cwd or directory
         if service.node_settings.runs_in_data_directory:

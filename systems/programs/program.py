@@ -1,8 +1,9 @@
 """The system `program`: any program, described entirely by the plan (docs/programs.md).
 
 Strings in its options may contain placeholders. A node has `{node}` (n1), `{number}` (1), `{data}`
-(a directory that survives a kill), `{address}`, and the name of each port that it must listen on
-(`{client}`). Other nodes reach it at `{public_client}` and so on, where a relay can cut the link.
+(a directory that survives a kill), `{index}` (0), `{cwd}`, `{address}`, and the name of each port
+that it must listen on (`{client}`). Other nodes reach it at `{public_client}` and so on, where a
+relay can cut the link.
 `{peers}` lists the other nodes and `{members}` all nodes, each written as `peer_format` and joined
 by `peer_separator`; `{n1}` is a single node. An argument that contains `{each_peer}` or
 `{each_member}` is repeated for each node. Double braces escape a placeholder: `{{key}}`.
@@ -31,6 +32,7 @@ from weaklink.harness.base.options import (
     OptionErrors,
     OptionPath,
     Options,
+    collect_errors,
     dump_options,
     raise_errors,
 )
@@ -45,7 +47,10 @@ from weaklink.harness.clients.request_rendering import (
     render_text,
 )
 from weaklink.harness.clients.requests import CommandArgv, GrpcRequest, HttpRequest
-from weaklink.harness.drivers.live.platforms.capability_probe import python_path_variables
+from weaklink.harness.drivers.live.platforms.capability_probe import (
+    is_installed,
+    python_path_variables,
+)
 from weaklink.harness.drivers.live.processes.child_env import add_package_paths
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import (
@@ -100,10 +105,17 @@ from weaklink.systems.programs.command_files import (
     resolve_file_paths,
 )
 from weaklink.systems.programs.commands import run_local_command
+from weaklink.systems.programs.fixed_addresses import (
+    are_distinct,
+    assign_fixed_ports,
+    check_hostnames,
+)
+from weaklink.systems.programs.node_lists import MEMBERS, PEERS
 from weaklink.systems.programs.placeholders import (
     OTHER_NODES,
     NodePlaceholders,
     PlaceholderValues,
+    list_port_placeholders,
     render_argv,
 )
 from weaklink.systems.programs.program_grpc import ProgramGrpc
@@ -115,10 +127,12 @@ from weaklink.systems.programs.program_options import (
     ProgramOptions,
     RoleOptions,
 )
+from weaklink.systems.programs.python_detection import starts_python
 
-# A node listens on its ports only if one of these tells it their numbers.
 _SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar")
-_PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
+# These tell a node the port on which it must listen.
+_PORT_PLACEHOLDER = re.compile(r"\{(client|n\d+)\}")
+_NAME_PLACEHOLDER = re.compile(r"\{(node|number|index)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
 _FIRST_PORT = 7000
 # Starting a process costs much more than an HTTP request.
@@ -136,6 +150,7 @@ class ProgramSystem(ExternalSystem):
         service_placeholders: For a program that is one of several services, the placeholders of all
             services. Such a program needs no clients, and need not listen on a port.
         fixed_ports: The named ports of a program that does not get them from placeholders.
+        service_name: The name of the service that the program is, if any.
 
     Raises:
         OptionErrors: If the options refer to unknown placeholders or nodes.
@@ -149,6 +164,7 @@ class ProgramSystem(ExternalSystem):
         options: ProgramOptions,
         service_placeholders: Mapping[str, str] | None = None,
         fixed_ports: Mapping[str, int] | None = None,
+        service_name: str = "",
     ) -> None:
         super().__init__(nodes)
         self._options = options
@@ -174,7 +190,16 @@ class ProgramSystem(ExternalSystem):
         argv = [str(arg) for arg in options.command]
         setup = (str(arg) for command in options.init_commands for arg in command)
         texts = (*argv, *self._files.values(), *self._environment.values(), *setup)
-        listens = bool(fixed_ports) or any(map(_PORT_PLACEHOLDER.search, texts))
+        errors: list[OptionError] = []
+        self._stated_ports: Mapping[NodeId, Mapping[str, int]] = {}
+        with collect_errors(errors):
+            self._stated_ports = assign_fixed_ports(options.ports, self.nodes)
+        has_own_ports = bool(fixed_ports) or isinstance(options.ports, Mapping)
+        is_told_port = any(map(_PORT_PLACEHOLDER.search, texts))
+        listing_names = self._list_names_with_own_address(service_name)
+        is_listed = any(f"{{{name}}}" in text for name in listing_names for text in texts)
+        self._finds_port_in_list = is_listed and not is_told_port
+        listens = has_own_ports or is_told_port or is_listed
         is_worker = not listens and service_placeholders is not None
         ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
         ports = dict(fixed_ports or ports)
@@ -185,14 +210,19 @@ class ProgramSystem(ExternalSystem):
             options.peer_separator,
             options.bootstrap_node,
             options.per_node,
+            options.lists,
+            self._cwd,
+            runs_in_data_directory=options.runs_in_data_directory,
         )
         self._placeholders.service_placeholders = service_placeholders or {}
         self._operations = ProgramOperations(
             options, self._placeholders, self._send_step, lambda: self.cluster_values
         )
         self._grpc = ProgramGrpc(options, self._operations.locate_steps(), self._client_headers)
-        errors = [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
+        errors += [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
         errors += self._grpc.find_errors()
+        with collect_errors(errors):
+            self._placeholders.hostnames = self._name_hosts()
         if options.certificate and not (self._uses_https and ports):
             message = 'applies only to a server with `url: "https://{address}:{client}"`'
             errors.append(OptionError(("certificate",), message, OptionCode.CONFLICT))
@@ -221,7 +251,28 @@ class ProgramSystem(ExternalSystem):
         uses_services = bool(options.host_services) or any(
             f"{{{name}}}" in text for name in service_placeholders or () for text in texts
         )
+        uses_services |= any(entry.of not in (MEMBERS, PEERS) for entry in options.lists.values())
         self._declare_settings(ports, connects=is_worker and uses_services)
+
+    def _list_names_with_own_address(self, service_name: str) -> list[str]:
+        """Return the placeholders in which a node can find its own address among others."""
+        lists = self._options.lists
+        names = [MEMBERS, "each_member"]
+        names += [name for name in lists if lists[name].of in (MEMBERS, service_name)]
+        if service_name:
+            names += list_port_placeholders(service_name, self.nodes)
+        return names
+
+    def _name_hosts(self) -> dict[NodeId, str]:
+        """Return each node's host name, or {} without `hostname`. Raises OptionErrors."""
+        template = self._options.hostname
+        if not template:
+            return {}
+        identities = {node: self._placeholders.describe_identity(node) for node in self.nodes}
+        raise_errors(check_placeholders(("hostname",), template, identities[self.nodes[0]]))
+        hostnames = {node: render_text(template, identities[node]) for node in self.nodes}
+        raise_errors(check_hostnames(hostnames))
+        return hostnames
 
     def _declare_settings(self, ports: Mapping[str, int], *, connects: bool) -> None:
         """Derive from the plan's options how the harness must run and contact the program.
@@ -233,7 +284,9 @@ class ProgramSystem(ExternalSystem):
         options = self._options
         # Nodes can be identified by address only if each is given the address that its peers use.
         knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
-        peers_have_names = re.search(r"\{(node|number)\}", options.peer_format)
+        formats = [str(entry.format) for entry in options.lists.values() if entry.of == MEMBERS]
+        if knows_address:
+            formats.append(options.peer_format)
         members_remove_themselves = self._operations.asks_target_to_leave()
         impossible_faults = STOPPED_NODE_REMOVALS if members_remove_themselves else ()
         excluded_faults = dict.fromkeys(impossible_faults, STOPPED_NODE_CANNOT_LEAVE)
@@ -243,7 +296,7 @@ class ProgramSystem(ExternalSystem):
             is_durable=options.durable,
             reads_anywhere=True,
             supports_relays=True,  # Nodes learn their peers' addresses from the command.
-            supports_peer_aliases=bool(peers_have_names or not knows_address),
+            supports_peer_aliases=all(map(_NAME_PLACEHOLDER.search, formats)),
             has_terms=True,
             isolation_level=self._sql.isolation_level if self._sql else "",
             # grpcio has its own threads and sockets.
@@ -275,18 +328,21 @@ class ProgramSystem(ExternalSystem):
             ),
             packages=tuple(options.packages),
             ports=ports,
+            fixed_ports=self._stated_ports,
+            hostnames=self._placeholders.hostnames,
             bootstrap_node=options.bootstrap_node or (self.nodes[0] if has_bootstrap_node else ""),
             ready_log_pattern=render_text(self._healthcheck.log, {}),
+            ready_request=self._healthcheck.describe_request(),
             connects_at_startup=connects and not self._healthcheck.command,
             startup_timeout_s=options.startup_timeout / SECOND,
             admin_timeout_s=options.admin_timeout / SECOND,
             stop_signal=options.stop_signal,
             restart_on_exit=options.restart in ("always", True),
             run_as_non_root=options.run_as_non_root or bool(self._sql),  # SQL servers refuse root.
-            share_localhost=True,
+            share_localhost=are_distinct(self._stated_ports),
             host_services=tuple(options.host_services),
             cwd=self._cwd,
-            runs_in_data_directory=not (self._cwd or options.passes_data_directory),
+            runs_in_data_directory=options.runs_in_data_directory,
             cwd_programs=tuple(str(Path(self._cwd, program)) for program in cwd_programs),
             absolute_programs=tuple(
                 list_absolute_programs([*options.command, *options.bootstrap_command])
@@ -324,9 +380,11 @@ class ProgramSystem(ExternalSystem):
         options = self._options
         example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
         address_names = list(node_placeholders(example))
-        yield from check_placeholders(
-            ("peer_format",), self._peer_format, [*address_names, "number", "data"]
-        )
+        peer_names = self._placeholders.describe_peer(example)
+        yield from check_placeholders(("peer_format",), self._peer_format, peer_names)
+        for name, entry in options.lists.items():
+            if entry.of in (MEMBERS, PEERS):  # `ServicesSystem` checks the lists of services.
+                yield from check_placeholders(("lists", name, "format"), entry.format, peer_names)
         yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
         if ports:
             yield from check_placeholders(("url",), options.url, address_names)
@@ -342,7 +400,7 @@ class ProgramSystem(ExternalSystem):
                 yield OptionError(("client", "sql", "url"), message, error.code)
 
         known_names = self._placeholders.list_names(example)
-        yield from self._check_per_node(known_names)
+        yield from self._check_own_placeholders(known_names)
         yield from self._operations.find_errors(known_names, self.nodes)
         known_names += self._operations.captured_names
         if options.membership:
@@ -362,13 +420,15 @@ class ProgramSystem(ExternalSystem):
         yield from check_placeholders(("backup",), options.backup, [*known_names, "backup"])
         yield from check_placeholders(("restore",), options.restore, [*known_names, "backup"])
 
-    def _check_per_node(self, placeholder_names: Sequence[str]) -> Iterator[OptionError]:
-        """Yield an error unless each entry of `per_node` has a new name and covers every node."""
+    def _check_own_placeholders(self, placeholder_names: Sequence[str]) -> Iterator[OptionError]:
+        """Yield an error unless `per_node` and `lists` have new names, and cover every node."""
+        for key in ("per_node", "lists"):
+            for name in getattr(self._options, key):
+                if placeholder_names.count(name) > 1:
+                    message = f"{{{name}}} is a placeholder already: choose another name"
+                    yield OptionError((key, name), message, OptionCode.CONFLICT)
         for name, values in self._options.per_node.items():
             path = ("per_node", name)
-            if placeholder_names.count(name) > 1:
-                message = f"{{{name}}} is a placeholder already: choose another name"
-                yield OptionError(path, message, OptionCode.CONFLICT)
             for node in values:
                 yield from check_node((*path, node), node, [*self.nodes, OTHER_NODES])
             missing = [node for node in self.nodes if node not in values]
@@ -412,15 +472,15 @@ class ProgramSystem(ExternalSystem):
         if not self._cwd or len(self.nodes) == 1:
             return
         example = NodeAddress(self.nodes[0], "", dict.fromkeys(self._options.ports, 0))
-        shared = {*self._placeholders.service_placeholders, "members", "each_member"}
+        shared = {*self._placeholders.service_placeholders, "members", "each_member", "cwd"}
+        shared |= {name for name, entry in self._options.lists.items() if entry.of != PEERS}
         for placeholder, values in self._options.per_node.items():
             if values.keys() == {OTHER_NODES}:
                 shared.add(placeholder)
         per_node = [f"{{{name}}}" for name in set(self._placeholders.list_names(example)) - shared]
         for name, text in self._files.items():
-            if any(placeholder in text for placeholder in per_node) and not re.search(
-                r"\{(node|number)\}", name
-            ):
+            differs = any(placeholder in text for placeholder in per_node)
+            if differs and not _NAME_PLACEHOLDER.search(name):
                 message = "the nodes share `cwd`, but this file differs; put {node} in its name"
                 yield OptionError(("files", name), message, OptionCode.CONFLICT)
 
@@ -466,12 +526,31 @@ class ProgramSystem(ExternalSystem):
             EnvironmentSources(**{name: getattr(self._options, name) for name in names})
         )
 
-    def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
-        """Set the values of placeholders that refer to services, such as `{db}`.
+    def set_service_placeholders(
+        self, placeholders: Mapping[str, str], nodes: Mapping[str, Sequence[NodeAddress]]
+    ) -> None:
+        """Set the values of placeholders such as `{db}`, and the addresses of each service's nodes.
 
         They apply to the nodes that are launched after this call.
         """
         self._placeholders.service_placeholders = placeholders
+        self._placeholders.service_nodes = nodes
+
+    def select_addresses(self, node: NodeAddress, addresses: NodeAddresses) -> NodeAddresses:
+        """Return the addresses to tell `node`. If it listens at its own entry, that is no relay."""
+        if self._finds_port_in_list and node.name in addresses:
+            return {**addresses, node.name: node}
+        return addresses
+
+    def is_simulated_by_default(self) -> bool:
+        """Return whether the command appears to start Python, which the simulator requires."""
+        command = list(map(str, self._options.command))
+        if "/" not in command[0] and not is_installed(command[0]):
+            # Only `packages` can provide it. Otherwise it may be a tool such as `celery`.
+            packages = self._options.packages
+            if not packages or any(package.startswith("pypi:") for package in packages):
+                return True
+        return starts_python(command, self._files, self._cwd)
 
     def implements(self, protocol: type) -> bool:
         """Return whether this system implements an optional interface, such as `SupportsRoles`.
@@ -504,7 +583,7 @@ class ProgramSystem(ExternalSystem):
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=self._missing_script,
             )
-        self._placeholders.register_node(node, addresses, directory)
+        self._placeholders.register_node(node, self.select_addresses(node, addresses), directory)
         placeholders = self._get_placeholders(node.name)
         self._listen_addresses[node.name] = node.to_public()
 
@@ -846,23 +925,30 @@ def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[Opt
     if not listens:
         message = (
             "the nodes do not know which port to listen on: put {client} where the program takes "
-            "its port"
+            "its port, or state its own ports, as in `ports: {client: [7001, 7002, 7003]}`"
         )
         yield OptionError(("command",), message, OptionCode.MISSING_PORT_PLACEHOLDER)
+    for name, entry in options.lists.items():
+        if entry.of not in (MEMBERS, PEERS):
+            message = f"expected {MEMBERS} or {PEERS}, because the plan has no services"
+            yield OptionError(("lists", name, "of"), message, OptionCode.UNKNOWN_NAME)
 
 
 def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     """Return the script that `command` runs if that file does not exist, or else "".
 
     `files` names the files that the plan writes to each node's directory, which count as existing.
+    An argument after an unknown option may be its value, so the program must judge that itself.
 
     >>> _find_missing_script(["python3", "-u", "no/such.py"], ())
     'no/such.py'
+    >>> _find_missing_script(["java", "-cp", "classes:lib/json.jar", "Main"], ())
+    ''
     >>> _find_missing_script(["sh", "-c", "echo hello && sh no/such.sh"], ())
     ''
     """
-    script = next((arg for arg in command[1:] if not arg.startswith("-")), "")
-    is_path = Path(script).suffix in _SCRIPT_SUFFIXES and not re.search(r"[\s{]", script)
+    script = next((arg for arg in command[1:] if arg not in ("-u", "-jar")), "")
+    is_path = Path(script).suffix in _SCRIPT_SUFFIXES and not re.search(r"^-|[\s{]", script)
     return script if is_path and script not in files and not os.path.isfile(script) else ""
 
 

@@ -31,7 +31,11 @@ from weaklink.systems.programs.cluster_steps import (
     ClusterSteps,
     list_steps,
 )
-from weaklink.systems.programs.placeholders import NodePlaceholders, PlaceholderValues
+from weaklink.systems.programs.placeholders import (
+    REDEFINABLE_NAMES,
+    NodePlaceholders,
+    PlaceholderValues,
+)
 from weaklink.systems.programs.program_options import ProgramOptions
 
 # An operation is identified by the path of its option.
@@ -119,6 +123,7 @@ class ProgramOperations:
         """Yield the errors in the steps. `names` are the placeholders of a node's command."""
         known = [*names, *self.captured_names]
         leader_names = [name.replace(CONTACT, LEADER) for name in names if name.startswith(CONTACT)]
+        reserved = {*names, *leader_names} - REDEFINABLE_NAMES
         for operation, option in self._written.items():
             has_leader = self._options.role and operation not in (*_RUN_ONCE, EACH_START)
             available = [*known, *leader_names] if has_leader else known
@@ -133,7 +138,7 @@ class ProgramOperations:
                 yield from step.check_templates(path, available)
                 if step.node:
                     yield from check_node((*path, "node"), step.node, [*nodes, *places])
-                for name in sorted(set(step.list_captured_names()) & {*names, *leader_names}):
+                for name in sorted(reserved.intersection(step.list_captured_names())):
                     message = f"{{{name}}} is a placeholder already: capture it under another name"
                     yield OptionError(path, message, OptionCode.CONFLICT)
         yield from self._check_new_members(nodes)

@@ -27,9 +27,14 @@ from weaklink.harness.clients.requests import CommandArgv, GrpcMethodName, check
 from weaklink.harness.machine.installer.spec import PackageText
 from weaklink.systems.programs.client_config import ClientOptions
 from weaklink.systems.programs.cluster_steps import ClusterSteps, ProgramMembership
+from weaklink.systems.programs.node_lists import NodeListOptions
 
 CLIENT_PORT = "client"  # The name of the port that clients connect to.
 _SIGNALS = sorted(signal.Signals.__members__)
+_MAX_PORT = 65535
+_PORTS_EXAMPLES = "names such as [client, peer], or numbers such as {client: [7001, 7002, 7003]}"
+
+PortNumbers = Mapping[str, int | list[int]]  # One number for all nodes, or one for each.
 
 
 def _parse_signal(name: str) -> str:
@@ -39,25 +44,42 @@ def _parse_signal(name: str) -> str:
     return name
 
 
-def _parse_ports(names: list[str]) -> list[str]:
-    """Check that a program's port names are distinct and include "client", and return them."""
-    if not all(isinstance(name, str) for name in names):
-        raise ValueError("expected a list of names, such as [client, peer]")
-    if len(set(names)) < len(names) or CLIENT_PORT not in names:
+def _parse_ports(ports: list[str] | PortNumbers) -> list[str] | PortNumbers:
+    """Check that a program's ports have distinct names, including "client", and valid numbers."""
+    if not isinstance(ports, list | Mapping) or not all(isinstance(name, str) for name in ports):
+        raise ValueError(f"expected {_PORTS_EXAMPLES}")
+    if len(set(ports)) < len(ports) or CLIENT_PORT not in ports:
         raise ValueError(f"expected distinct names, including {CLIENT_PORT!r}")
-    return names
+    for name, stated in ports.items() if isinstance(ports, Mapping) else ():
+        numbers = stated if isinstance(stated, list) else [stated]
+        if not all(type(number) is int and 1 <= number <= _MAX_PORT for number in numbers):
+            raise ValueError(f"expected numbers from 1 to {_MAX_PORT} for {name}, got {stated!r}")
+    return ports
 
 
 SignalName = Annotated[
     str, ScalarType("a signal such as SIGTERM", {"type": "string", "enum": _SIGNALS}, _parse_signal)
 ]
-_PORTS_SCHEMA = {
+_PORT_SCHEMA = {"type": "integer", "minimum": 1, "maximum": _MAX_PORT}
+_PORT_NAMES_SCHEMA = {
     "type": "array",
     "items": {"type": "string"},
     "uniqueItems": True,
     "contains": {"const": CLIENT_PORT},
 }
-PortNames = Annotated[list[str], ScalarType("a list of port names", _PORTS_SCHEMA, _parse_ports)]
+_PORT_NUMBERS_SCHEMA = {
+    "type": "object",
+    "additionalProperties": {"anyOf": [_PORT_SCHEMA, {"type": "array", "items": _PORT_SCHEMA}]},
+    "required": [CLIENT_PORT],
+}
+ProgramPorts = Annotated[
+    list[str] | PortNumbers,
+    ScalarType(
+        "port names, or their numbers",
+        {"anyOf": [_PORT_NAMES_SCHEMA, _PORT_NUMBERS_SCHEMA]},
+        _parse_ports,
+    ),
+]
 NodeFilePath = Annotated[
     str,
     Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$))[^\x00]+$", title="a relative path without `..`"),
@@ -100,6 +122,14 @@ class HealthcheckOptions(GrpcCallOptions):
     get: str = ""
     log: str = ""
     command: CommandArgv = field(default_factory=list)
+
+    def describe_request(self) -> str:
+        """Return what the health check sends to a node, or "" if it sends nothing."""
+        if self.command:
+            return "the `healthcheck` command"
+        if self.call:
+            return f"the call {self.call}"
+        return f"GET {self.get}" if self.get else ""
 
 
 class RoleOptions(GrpcCallOptions):
@@ -173,7 +203,10 @@ class ProgramOptions(Options):
             those of the files, and the current directory.
         packages: What to install for the program's commands, such as `etcd=3.4.3` from conda-forge
             or `pypi:flask=3.1`.
-        ports: The names of the ports that a node needs. Clients connect to `client`.
+        ports: The names of the ports that a node needs. Clients connect to `client`. If the
+            program chooses its ports, give the number of each for all nodes, or for each node, as
+            in `{client: [7001, 7002, 7003]}`.
+        hostname: The host name of a node, such as `"node{index}"`, if the program expects one.
         cwd: The directory in which the program runs. Its changes there are private to the run.
         files: Files to write to the working directory before each start, as `name: contents`.
         environment: Environment variables for the node. They override those of `env_file`.
@@ -185,6 +218,7 @@ class ProgramOptions(Options):
             `{priority: {default: 1, n1: 5}}`.
         peer_format: How a node is written in `{peers}`, `{members}` and `{n1}`.
         peer_separator: The text between the nodes in `{peers}` and `{members}`.
+        lists: Your own placeholders that list nodes, each in its own format.
         bootstrap_node: The node that starts first. The others start once it is ready.
         bootstrap_command: The command of the bootstrap node (by default n1), if it differs.
         form: The requests or commands that initialize the cluster. They run once, when the
@@ -221,7 +255,8 @@ class ProgramOptions(Options):
     protos: OneOrMany[OsString] = ()
     proto_paths: OneOrMany[OsString] = ()
     packages: OneOrMany[PackageText] = ()
-    ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
+    ports: ProgramPorts = field(default_factory=lambda: [CLIENT_PORT])
+    hostname: str = ""
     cwd: OsString = ""
     files: dict[NodeFilePath, str] | None = None
     environment: dict[VariableName, EnvironmentValue] | None = None
@@ -231,6 +266,7 @@ class ProgramOptions(Options):
     per_node: Mapping[PlaceholderName, Mapping[str, EnvironmentValue]] = {}
     peer_format: str = "{node}={address}:{client}"
     peer_separator: str = ","
+    lists: Mapping[PlaceholderName, NodeListOptions] = {}
     bootstrap_node: str = ""
     bootstrap_command: CommandArgv = field(default_factory=list)
     form: ClusterSteps | None = None
@@ -269,8 +305,13 @@ class ProgramOptions(Options):
     def passes_data_directory(self) -> bool:
         """Whether a node is told of its `{data}` when it starts."""
         launch = [self.command, self.bootstrap_command, self.init, self.files, self.environment]
-        placeholders = PLACEHOLDER_PATTERN.finditer(str([*launch, self.peer_format]))
+        placeholders = PLACEHOLDER_PATTERN.finditer(str([*launch, self.peer_format, self.lists]))
         return any(match["name"] == "data" for match in placeholders)
+
+    @property
+    def runs_in_data_directory(self) -> bool:
+        """Whether a node's `{data}` is its working directory, as it knows no other place."""
+        return not (self.cwd or self.passes_data_directory)
 
     @property
     def init_commands(self) -> list[CommandArgv]:

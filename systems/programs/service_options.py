@@ -33,7 +33,7 @@ Dependencies = str | list[str] | dict[str, Any] | None
 
 
 class ProgramService(ProgramOptions):
-    """A service that a command starts. Unless it uses `{client}`, it has no ports.
+    """A service that a command starts. It has ports only if it is told them, or states them.
 
     Attributes:
         replicas: The number of nodes. They are named after the service: api1, api2.

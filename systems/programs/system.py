@@ -40,6 +40,7 @@ from weaklink.systems.programs.service_options import (
     ProgramService,
     ServicesOptions,
 )
+from weaklink.systems.programs.service_references import check_service_references
 
 # Names that are already used as placeholders or fault targets.
 RESERVED_NAMES = frozenset(
@@ -128,7 +129,12 @@ def _build_services(
     for name, service in services.items():
         if isinstance(service, ProgramService):
             with collect_errors(errors, "services", name):
-                adapters[name] = ProgramSystem(nodes.get(name, (name,)), service, placeholders)
+                adapters[name] = ProgramSystem(
+                    nodes.get(name, (name,)),
+                    service,
+                    placeholders,
+                    service_name="" if name in jobs else name,
+                )
         elif isinstance(service, AuxiliaryService):
             with collect_errors(errors, "services", name):
                 adapters[name] = service.build_adapter(name)
@@ -139,4 +145,5 @@ def _build_services(
                 adapter.is_under_test = False
                 adapters[name] = adapter
     raise_errors(errors)
+    raise_errors(check_service_references(services, {name: adapters[name] for name in nodes}))
     return adapters

@@ -139,7 +139,7 @@ def _format_expectations(plan: Plan) -> str:
 def validate_plans(
     names: Sequence[str], overrides: PlanOverrides, *, explain: bool = False
 ) -> None:
-    """Validate the plans, and print a confirmation for each.
+    """Validate the plans, and print a confirmation for each that is valid.
 
     With `explain`, also print the text of each plan, and what a run of it will do.
 
@@ -148,7 +148,7 @@ def validate_plans(
     """
     from weaklink.harness.build.describe.plan_info import list_validation_notes
 
-    plans = plan_loader.load_plans_or_systems(names, overrides)
+    plans, issues = plan_loader.load_plans_or_systems(names, overrides)
     for _, group in groupby(plans, key=lambda plan: plan.path):
         cells = list(group)
         plan = cells[0]
@@ -164,6 +164,8 @@ def validate_plans(
             echo(f"  Note: {note}")
         if explain:
             _print_explanation(cells)
+    if issues:
+        raise PlanError(issues)
 
 
 def _print_explanation(cells: Sequence[Plan]) -> None:

@@ -67,8 +67,8 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
             echo(f"  {step.kind} {step.name}: {_format_outcome(step)}")
             print_indented([f"  {line}" for line in step.remedy.splitlines()])
     if result.error:
-        hint = result.error.fields.get("hint", "")
-        print_indented([f"{result.error.message} [{result.error.code}]", *hint.splitlines()])
+        print_indented([f"{result.error.message} [{result.error.code}]"])
+        print_indented(result.error.list_notes())
     elif advice := list(format_advice(result.steps)):
         echo("\n".join(["", *advice]))
 

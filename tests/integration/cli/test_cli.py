@@ -291,6 +291,14 @@ def test_validate_reports_all_issues_of_all_plans(capsys: Output) -> None:
     ]
 
 
+def test_validate_confirms_valid_plans_beside_an_invalid_one(capsys: Output) -> None:
+    Path("wrong.yaml").write_text("system: toi\nworkload: register\n")
+    assert main(["validate", "wrong.yaml", "toy"]) == 254
+    output = capsys.readouterr()
+    assert output.out.startswith("plans/toy.yaml: ok: ")
+    assert output.err.startswith("wrong.yaml:1: ")
+
+
 def test_validate_confirms_valid_plan(capsys: Output) -> None:
     assert main(["validate", "toy"]) == 0
     assert capsys.readouterr().out == "plans/toy.yaml: ok: A toy (expects every check valid)\n"

@@ -95,6 +95,16 @@ def format_port_map(port_map: PortMap) -> str:
     return f"flush map ip {TABLE_NAME} ways\n{add}"
 
 
+def format_redirect_table(targets: Mapping[Address, Address]) -> str:
+    """Return the nft script that redirects TCP connections, for a node with its own address."""
+    rules = "".join(
+        f"ip daddr {host} tcp dport {port} dnat to {target_host}:{target_port}\n"
+        for (host, port), (target_host, target_port) in targets.items()
+    )
+    chain = f"chain redirects {{ type nat hook output priority -100;\n{rules}}}"
+    return f"table ip {TABLE_NAME} {{\n{chain}\n}}\n"
+
+
 def find_unreachable_services(
     nft_output: bytes, node_addresses: Iterable[NodeAddress], host_ports: Collection[int]
 ) -> list[str]:

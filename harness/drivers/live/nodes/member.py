@@ -57,6 +57,7 @@ class ClusterMember:
         self.peak_mb = 0.0
         self.sync_count = 0
         self.ready_log_offset = 0  # Where the search for the text of a health check starts.
+        self.command_line = ""  # That of an external program, with its secrets redacted.
         self._inspected_log_size = 0
         self._log_start = 0  # Earlier incarnations wrote the bytes before this offset.
         self._working_directory = self.directory

@@ -18,6 +18,7 @@ from weaklink.harness.drivers.live.links.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms.host import Host, HostGroup, distinct_hosts
+from weaklink.harness.drivers.live.platforms.hostnames import install_hostnames
 from weaklink.harness.drivers.live.platforms.port_reservation import (
     PORT_RANGE,
     check_ports_unused,
@@ -50,6 +51,7 @@ class ExternalNetwork:
     """
 
     shares_localhost = False
+    _redirects_own_addresses = False  # Whether a peer's own address leads to a relay, if any.
     _isolates_nodes = False  # Whether every socket on a node's host belongs to that node.
 
     def __init__(
@@ -83,10 +85,18 @@ class ExternalNetwork:
                 for node, address in self.addresses.items()
             }
         self.direct_addresses = self.addresses
+        if hostnames := self._system.node_settings.hostnames:
+            by_hostname = {
+                hostname: self.addresses[node].to_advertised().address
+                for node, hostname in hostnames.items()
+            }
+            install_hostnames(by_hostname)
         if isinstance(fabric, TcpRelayFabric):
             self.relays = fabric
             check_ports_unused(self.hosts.controller_host.address, self.relay_ports)
-            by_name = self._system.capabilities.supports_peer_aliases
+            by_name = (
+                self._system.capabilities.supports_peer_aliases or self._redirects_own_addresses
+            )
             self.routes = fabric.create_relays(
                 self.addresses, self._identify_caller, by_name=by_name, relay_ports=self.relay_ports
             )
@@ -130,6 +140,10 @@ class ExternalNetwork:
     def watch_for_bypasses(self, links: Sequence[DirectedLink]) -> BypassWatch | None:
         """Start to look for connections that escape a fault. Only TCP relays can be bypassed."""
         return BypassWatch(links, self._list_sessions) if self.relays else None
+
+    def is_listening(self, node: NodeId, port: int) -> bool | None:
+        """Return whether a node's port is open, or None if only a connection can show that."""
+        return None
 
     async def has_connected(self, member: ClusterMember) -> bool:
         """Return whether a node has opened a TCP connection.
@@ -178,13 +192,19 @@ class ExternalNetwork:
     # Addresses
 
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
-        """Give each node its default ports if that is possible, and unique ports otherwise."""
+        """Give each node its fixed ports, its default ports if possible, or else unique ports."""
         ports = {node: self._system.service_of(node).node_settings.ports for node in self._nodes}
+        fixed = self._system.node_settings.fixed_ports
         if self._base_port or not self._allows_default_ports():
             if not (self._base_port or self.node_ports):
                 self.node_ports = list(self._choose_ports(sum(map(len, ports.values()))))
-            numbers = itertools.count(self._base_port) if self._base_port else iter(self.node_ports)
-            ports = {node: {name: next(numbers) for name in ports[node]} for node in ports}
+            taken = {number for numbers in fixed.values() for number in numbers.values()}
+            offered = itertools.count(self._base_port) if self._base_port else self.node_ports
+            numbers = (number for number in offered if number not in taken)
+            for node in [node for node in ports if node not in fixed]:
+                ports[node] = {name: next(numbers) for name in ports[node]}
+        ports |= fixed
+        self._check_fixed_ports(fixed)
 
         return {
             node: NodeAddress(
@@ -195,6 +215,21 @@ class ExternalNetwork:
             )
             for node in ports
         }
+
+    def _check_fixed_ports(self, fixed: Mapping[NodeId, Mapping[str, int]]) -> None:
+        """Raise InfrastructureError if two nodes need the same port at one address."""
+        owners: dict[tuple[str, int], NodeId] = {}
+        for node, ports in fixed.items():
+            for port in ports.values():
+                owner = owners.setdefault((self.hosts.by_node[node].address, port), node)
+                if owner != node:
+                    raise InfrastructureError(
+                        f"{owner} and {node} both need port {port}, but share an address. Each "
+                        "needs a network namespace (see `weaklink doctor`) or a host of its own",
+                        code=ErrorCode.PORT_IN_USE,
+                        node=node,
+                        port=port,
+                    )
 
     def _uses_https(self, node: NodeId) -> bool:
         return self._system.service_of(node).node_settings.uses_https

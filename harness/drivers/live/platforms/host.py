@@ -50,6 +50,7 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
         inherits_capabilities: Whether the process inherits the controller's capabilities, which a
             helper needs to mount a file system or to bind a packet queue.
         as_nobody: Whether the process drops root, which requires a user namespace.
+        hostname: The host name that the process sees, on local hosts only. "" keeps the machine's.
     """
 
     name: NodeId
@@ -63,6 +64,7 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
     inherited_fds: tuple[int, ...] = ()
     inherits_capabilities: bool = False
     as_nobody: bool = False
+    hostname: str = ""
 
 
 class ControlPipe(Struct, frozen=True):

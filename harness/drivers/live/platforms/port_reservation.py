@@ -124,6 +124,24 @@ class PortPlaceholder:
         self._sockets.close()
 
 
+def lock_port(port: int) -> socket.socket:
+    """Keep other runs from using a fixed port until the result is closed. This needs Linux.
+
+    A reservation does not suffice, because runs that start together could share the port.
+
+    Raises:
+        InfrastructureError: If another run has locked the port.
+    """
+    lock = socket.socket(socket.AF_UNIX)
+    try:
+        lock.bind(f"\0weaklink-port-{port}")  # An abstract address, which needs no cleanup.
+    except OSError:
+        lock.close()
+        message = f"another run uses port {port}: without network namespaces, run one at a time"
+        raise InfrastructureError(message, code=ErrorCode.PORT_IN_USE, port=port) from None
+    return lock
+
+
 def find_free_ports(address: str, count: int) -> list[int]:
     """Return `count` random ports that are currently free, or raise InfrastructureError."""
     ports: list[int] = []

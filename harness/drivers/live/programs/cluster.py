@@ -276,6 +276,8 @@ class ExternalCluster(LiveCluster):
         self, member: ClusterMember, error: InfrastructureError, evidence: ExitEvidence
     ) -> None:
         """Report an unexpected exit, unless the platform's first start deals with it."""
+        if hint := self._probe.describe_recent_probes(member):
+            error = error.with_context(hint=hint)
         if self.origin or not self.platform.startup.handles_exits:
             await super().on_exit(member, error, evidence)
         else:

@@ -158,7 +158,7 @@ class ExternalLauncher:
         await self._write_files(member, spec.files, directory)
         if is_new_disk:  # A power failure must undo neither a wipe, nor the writing of these files.
             await self._disks.sync_mount(member)
-        command_line = shlex.join(map(redact, spec.argv))
+        command_line = member.command_line = shlex.join(map(redact, spec.argv))
         await call(host_files.write_inside, member.log_directory, "command", command_line.encode())
 
         if spec.setup_commands and await self._needs_setup(member):
@@ -215,6 +215,7 @@ class ExternalLauncher:
             environment=spec.environment,
             cwd=directory,
             as_nobody=as_nobody,
+            hostname=self._system.node_settings.hostnames.get(member.name, ""),
         )
 
     async def _needs_setup(self, member: ClusterMember) -> bool:
@@ -241,6 +242,7 @@ class ExternalLauncher:
                         environment=spec.environment,
                         cwd=directory,
                         as_nobody=settings.run_as_non_root,
+                        hostname=self._system.node_settings.hostnames.get(member.name, ""),
                     )
                 )
                 name = f"the `init` command of {member.name}"

@@ -8,15 +8,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
+from weaklink.harness.base.fatal_signals import explain_exit_status
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
 from weaklink.harness.drivers.live.platforms.host import SupportsHealthCheck
 from weaklink.harness.drivers.live.programs.adapter_calls import AdapterFailures, check_return_type
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_protocols import check_ready, fetch_role
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.node_address import NodeAddress
@@ -32,6 +35,8 @@ MAX_READY_INTERVAL_S = 0.5
 CONFIRM_LEADER_AFTER_S = 0.25
 SETTLE_TIME_S = 1.0  # A node without ports is not ready until it has run for this long.
 FIRST_CONNECTION_TIMEOUT_S = 10.0  # A worker that has not connected by then counts as ready.
+SUSPECT_PROBE_S = 1.0  # A program that dies of a probe may need this long to print its stack.
+EMPTY_CONNECTION = "a connection that was closed without data"
 
 
 class ReadinessProbe:
@@ -58,6 +63,8 @@ class ReadinessProbe:
         self._system = system
         self._network = network
         self.is_blocked = is_blocked
+        # For each node, when each kind of probe last reached it.
+        self._probe_times: defaultdict[NodeId, dict[str, float]] = defaultdict(dict)
 
     async def wait_until_up(self, member: ClusterMember, *, stop_if_blocked: bool = False) -> bool:
         """Wait until a node accepts connections and return True, or raise InfrastructureError.
@@ -65,7 +72,7 @@ class ReadinessProbe:
         With `stop_if_blocked`, return False as soon as the node is blocked.
         """
         return await self._wait_until(
-            member, _accepts_connections, "up", stop_if_blocked=stop_if_blocked
+            member, self._is_port_open, "up", stop_if_blocked=stop_if_blocked
         )
 
     async def wait_until_ready(self, member: ClusterMember) -> None:
@@ -87,9 +94,11 @@ class ReadinessProbe:
                         return False
                 if time.monotonic() < started + SETTLE_TIME_S:
                     return False
-            await _accepts_connections(address)
+            await self._is_port_open(address)
             await self._network.route_new_ports(member)
             _check_health(member)
+            if settings.ready_request:
+                self._probe_times[member.name][settings.ready_request] = time.monotonic()
             return await check_ready(self._system, address)
 
         await self._wait_until(member, is_ready, "ready", max_interval_s=self._max_interval_s)
@@ -124,7 +133,7 @@ class ReadinessProbe:
                 await asyncio.sleep(READY_INTERVAL_S)
                 deadline = time.monotonic() + settings.startup_timeout_s
                 continue
-            check = is_serving() if until_serving else _accepts_connections(address)
+            check = is_serving() if until_serving else self._is_port_open(address)
             if not await _failure_reason(check, settings.ready_timeout_s):
                 break
             await self._pause(started, READY_INTERVAL_S)
@@ -139,6 +148,33 @@ class ReadinessProbe:
 
         settings = self._system.service_of(member.name).node_settings
         return await _failure_reason(is_healthy(), settings.ready_timeout_s)
+
+    async def _is_port_open(self, address: NodeAddress) -> bool:
+        """Return True if a node listens on its client port, or has none, or else raise OSError.
+
+        A connection is the last resort, because some servers crash if it carries no request.
+        """
+        port = address.ports.get("client")
+        if port is None:
+            return True
+        is_listening = self._network.is_listening(address.name, port)
+        if is_listening is None:
+            await _accepts_connections(address)
+            self._probe_times[address.name][EMPTY_CONNECTION] = time.monotonic()
+        elif not is_listening:
+            raise ConnectionRefusedError(f"nothing listens on port {port}")
+        return True
+
+    def describe_recent_probes(self, member: ClusterMember) -> str:
+        """Return a hint if probes reached a node's first process just before it exited, or ""."""
+        since = time.monotonic() - SUSPECT_PROBE_S
+        probes = [probe for probe, at in self._probe_times[member.name].items() if at > since]
+        if not probes or member.incarnation > 1:
+            return ""
+        return (
+            f"Just before, Weaklink's readiness probe reached {member.name}, and may have caused "
+            f"the exit: {', and '.join(probes)}."
+        )
 
     async def _wait_until(
         self,
@@ -195,19 +231,28 @@ class ReadinessProbe:
     async def make_startup_error(
         self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
-        error = await member.make_error(code, event)
+        """Return the error of a failed start, with the node's command, exit status and log."""
+        hints = []
+        if code == ErrorCode.NODE_START_FAILED:
+            hints.append(self.describe_recent_probes(member))
+            await asyncio.sleep(0)  # The exit has woken the supervisor, which sets `crash_error`.
+        error = await member.make_error(code, event, command=member.command_line)
         if member.crash_error is not None:
             crash = await asyncio.shield(member.crash_error)
-            error = error.with_context(exit_status=crash.info.fields["exit_status"])
+            status = crash.info.fields["exit_status"]
+            assert status is not None
+            message = f"{error.info.message} ({explain_exit_status(status)})"
+            error = InfrastructureError(message, code=code, **error.info.fields)
+            error = error.with_context(exit_status=status)
             if trace := crash.info.fields.get("stack_trace"):
                 error = error.with_context(stack_trace=trace)
-        hints = list(await self._network.unreachable_service_hints(member.host))
+        hints += await self._network.unreachable_service_hints(member.host)
         if "no new privileges" in error.info.fields.get("log_tail", ""):  # As sudo reports it.
             hints.append(
                 "A node cannot use `sudo` while Weaklink intercepts its file operations, as it "
                 "does for disk faults, file triggers and `record_file_events`."
             )
-        return error.with_context(hint="\n".join(hints))
+        return error.with_context(hint="\n".join(filter(None, hints)))
 
 
 class PollTimer:
@@ -320,12 +365,7 @@ async def _failure_reason(check: Awaitable[bool], timeout_s: float) -> str:
 
 
 async def _accepts_connections(address: NodeAddress) -> bool:
-    """Return True if a node's client port accepts a connection, or it has no such port.
-
-    Raises:
-        OSError: If the connection fails.
-    """
-    if "client" in address.ports:
-        _, writer = await asyncio.open_connection(address.address, address.ports["client"])
-        writer.close()
+    """Return True if a node's client port accepts a connection, or else raise OSError."""
+    _, writer = await asyncio.open_connection(address.address, address.ports["client"])
+    writer.close()
     return True

@@ -50,6 +50,14 @@ def test_messages_with_the_same_head_keep_their_own_bodies_and_headers() -> None
         assert parsed and parsed.response.content == body
 
 
+def test_header_values_are_sent_as_utf_8() -> None:
+    origin = Origin(ORIGIN.base_url, "", (("X-User", "Zoë"),))
+    request = build_request(origin, "PUT", "/k", (("X-City", "東京"),), json=1)
+    request.headers["Cookie"] = "a=b"
+    assert "X-User: Zoë\r\n".encode() in encode_request(request).data
+    assert "X-City: 東京\r\n".encode() in encode_request(request).data
+
+
 def test_a_request_may_be_chunked_and_may_close_the_connection() -> None:
     headers = (("Transfer-Encoding", "chunked"), ("Connection", "close"))
     encoded = encode_request(build_request(ORIGIN, "PUT", "/k", headers, content=b"a\0"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from collections.abc import Mapping, Sequence
 
@@ -13,6 +14,7 @@ from weaklink.harness.drivers.live.platforms.host import HostGroup
 from weaklink.harness.drivers.live.platforms.port_reservation import (
     PortReservation,
     find_free_ports,
+    lock_port,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
@@ -27,6 +29,7 @@ class LocalNetwork(ExternalNetwork):
     ) -> None:
         super().__init__(config, hosts, nodes)
         self._reservations: dict[NodeId, PortReservation] = {}
+        self._port_locks: list[socket.socket] = []
 
     def open_ports(self, node: NodeId) -> None:
         """Let a node's reserved ports be bound."""
@@ -53,9 +56,14 @@ class LocalNetwork(ExternalNetwork):
         for reservation in self._reservations.values():
             reservation.close()
         self._reservations.clear()
+        while self._port_locks:
+            self._port_locks.pop().close()
 
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
         addresses = super()._assign_addresses()
+        if sys.platform == "linux":
+            for ports in self._system.node_settings.fixed_ports.values():
+                self._port_locks.extend(map(lock_port, ports.values()))
         self._reservations = {
             node: PortReservation(address) for node, address in addresses.items() if address.ports
         }

@@ -151,6 +151,7 @@ class LocalHost(LocalCallMixin):
             Path(spec.log_path).open("ab") as log,
             process_tree.open_mark(mark) as mark_fds,
             unshare.in_netns(self.netns_fd),
+            unshare.with_hostname(spec.hostname),
             unshare.ambient_capabilities()
             if spec.inherits_capabilities
             else contextlib.nullcontext(),

@@ -22,6 +22,7 @@ from weaklink.harness.drivers.live.platforms.port_reservation import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import DriverConfig
+from weaklink.harness.interfaces.node_address import NodeAddresses
 from weaklink.nemesis.actions import CLIENTS
 
 
@@ -45,6 +46,8 @@ class NamespaceNetwork(ExternalNetwork):
         super().__init__(config, hosts, nodes)
         settings = self._system.node_settings
         self.shares_localhost = config.hosts == "local" and settings.share_localhost
+        knows_addresses = bool(settings.fixed_ports or settings.hostnames)
+        self._redirects_own_addresses = knows_addresses and not self.shares_localhost
         self.port_forwarder = HostServiceForwarder(settings.host_services)
         self.nodes_that_see_callers: set[NodeId] = set()
         self._observed_ports: set[tuple[int, NodeId]] = set()  # Where nodes have listened so far.
@@ -58,10 +61,28 @@ class NamespaceNetwork(ExternalNetwork):
                 for node, address in self.addresses.items()
             }
             await self._install_loopback_nat()
+        elif self.relays and self._redirects_own_addresses:
+            await self._redirect_to_relays()
         await self.port_forwarder.open(self.hosts.netns_fds)
 
     async def close(self) -> None:
         await self.port_forwarder.close()
+
+    def get_advertised_addresses(self, name: NodeId) -> NodeAddresses:
+        """Return the addresses at which a node, or CLIENTS, must connect to each node.
+
+        With NAT, nodes get each other's real ports, which lead to the relays if there are any. A
+        node can then find its own address in the list of members.
+        """
+        if name == CLIENTS or not (self.shares_localhost or self._redirects_own_addresses):
+            return super().get_advertised_addresses(name)
+        return {node: self.to_advertised_address(real) for node, real in self.addresses.items()}
+
+    def is_listening(self, node: NodeId, port: int) -> bool | None:
+        if not self.shares_localhost:  # Without NAT, it matters which address the node has bound.
+            return None
+        with unshare.in_netns(self.hosts.netns_fd(node)):
+            return port in query_listening_ports()
 
     async def route_new_ports(self, member: ClusterMember) -> None:
         """Make any additional ports that the node `member` opened reachable through NAT.
@@ -132,6 +153,20 @@ class NamespaceNetwork(ExternalNetwork):
                 own, self._build_nat_targets(name), hide_source=self._hides_sources(name)
             )
             await run_nft(host, loopback_nat.build_install_command(host.address), table)
+
+    async def _redirect_to_relays(self) -> None:
+        """Lead each node's connections to the addresses of its peers through the relays."""
+        for source in self.addresses:
+            targets = {
+                (real.address, port): (relay.address, relay.ports[name])
+                for real, relay in zip(
+                    self.addresses.values(), self.routes[source].values(), strict=True
+                )
+                if real.name != source
+                for name, port in real.ports.items()
+            }
+            table = loopback_nat.format_redirect_table(targets)
+            await run_nft(self.get_host(source), loopback_nat.UPDATE_COMMAND, table)
 
     def _hides_sources(self, name: NodeId) -> bool:
         """Return whether the connections to a node appear to come from 127.0.0.1."""

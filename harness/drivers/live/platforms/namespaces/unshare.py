@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import socket
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -24,6 +25,7 @@ CLONE_NEWNS = 0x00020000
 CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
 CLONE_NEWIPC = 0x08000000
+CLONE_NEWUTS = 0x04000000
 MS_REC_SLAVE = 0x00080000 | 0x4000  # MS_SLAVE | MS_REC
 MS_REC_PRIVATE = 0x00040000 | 0x4000  # MS_PRIVATE | MS_REC
 CAP_SYS_ADMIN_MASK = 1 << 21  # Its bit in a capability set.
@@ -160,6 +162,22 @@ def in_netns(netns_fd: int | None) -> Iterator[None]:
     finally:
         call_libc("setns", original_fd, CLONE_NEWNET)
         os.close(original_fd)
+
+
+@contextmanager
+def with_hostname(name: str) -> Iterator[None]:
+    """Give the processes started within the context a host name. "" keeps the machine's."""
+    if not name:
+        yield
+        return
+    original = socket.gethostname()
+    call_libc("unshare", CLONE_NEWUTS)
+    socket.sethostname(name)
+    try:
+        yield
+    finally:
+        call_libc("unshare", CLONE_NEWUTS)  # Only root could return to the machine's namespace.
+        socket.sethostname(original)
 
 
 @contextmanager
