@@ -55,6 +55,60 @@ def test_nodes_are_reachable_at_localhost_for_any_bind_address(
     )
 
 
+# Asks a peer twice from the same port. The peer closes first, so it keeps the port in TIME_WAIT.
+PORT_REUSING_SERVER = """
+import http.server, socket, sys
+
+at, port, others = sys.argv[1:]
+
+def ask(other):
+    with socket.socket() as sock:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.bind(("127.0.0.1", 45678))
+        sock.connect(("127.0.0.1", int(other)))
+        sock.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n")
+        return sock.makefile("rb").read().rpartition(b"\\n")[2]
+
+def ask_again(other):
+    while True:
+        try:
+            return ask(other)
+        except ConnectionRefusedError:
+            return b"refused"
+        except OSError:  # The first connection has not quite closed.
+            pass
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        other = others.split(",")[0]
+        said = ask(other) + b"," + ask_again(other) if self.path == "/twice" else b"here"
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(said)
+
+http.server.ThreadingHTTPServer((at, int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.mark.parametrize("bind_address", ["127.0.0.1", "0.0.0.0", "{address}"])
+def test_node_can_reuse_the_port_of_a_closed_connection(bind_address: str, tmp_path: Path) -> None:
+    options = {
+        "files": {"asks.py": PORT_REUSING_SERVER},
+        "command": [sys.executable, "asks.py", bind_address, "{client}", "{peers}"],
+        "peer_format": "{client}",
+        "client": {"http": {"read": {"get": "/twice"}}},
+        "timeout": "20s",
+    }
+
+    def scenario() -> Any:
+        completion = yield RunOp("read", None, "n1")
+        assert completion.value == "here,here"
+
+    run_scenario(
+        LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path
+    )
+
+
 # Also listens on a derived TCP port, as Redis Cluster does, and on UDP. Responds with the address
 # that it would announce, followed by its peers' responses on those ports.
 DERIVED_PORTS_SERVER = """

@@ -61,7 +61,9 @@ def format_nat_table(
     input_rules = ["iifname != lo snat to 127.0.0.1"] if hide_source else []
     chains = {
         "type nat hook prerouting priority -100": [
-            *(f"ip daddr {own_set} socket wildcard {wildcard} accept" for wildcard in (0, 1)),
+            # These match any socket. Unlike `wildcard`, that includes one in TIME_WAIT, which a
+            # new connection finds in place of the listener if it reuses a port.
+            *(f"ip daddr {own_set} socket transparent {flag} accept" for flag in (0, 1)),
             f"ip daddr {own_set} ip protocol {{ tcp, udp }} dnat to 127.0.0.1",
         ],
         "type nat hook output priority -100": [
