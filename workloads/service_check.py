@@ -332,6 +332,7 @@ class ServiceCheck:
         turn = streak = relapses = late_failures = 0
         streak_start = last_pass = runner.now
         failed_at: list[Nanos] = []
+        has_failed = False
         self._is_hurried = self._settings.may_hurry
         self._may_retry_patiently = bool(self._settings.client_timeout)
         while True:
@@ -348,10 +349,13 @@ class ServiceCheck:
                 self._record_setback(failed_at)
                 failed_at = []
                 last_pass = runner.now
+                if not has_failed:  # A slow system's rounds must not use up its time to recover.
+                    began = last_pass
                 turn += 1
                 streak += 1
                 continue
 
+            has_failed = True
             self._is_hurried &= self._met_old_connection  # The system may limit the rate.
             # The wait for a write that was lost does not show for how long the system was down.
             is_lost = failure.symptom is ServiceSymptom.NO_EFFECT

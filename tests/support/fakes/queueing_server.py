@@ -29,12 +29,14 @@ class QueueingServer:
         service_time: Returns how long a request that arrives at some time keeps a worker busy.
         workers: How many requests it handles at once.
         hangs_at: The number of pending requests at which it stops for good.
+        is_down: Returns whether it answers with an error at some time.
         cpu_wait_share: The share of the time for which its nodes report waiting for a CPU.
     """
 
     service_time: Callable[[Nanos], Nanos] = lambda now: MS
     workers: int = 1
     hangs_at: int | None = None
+    is_down: Callable[[Nanos], bool] = lambda now: False
     cpu_wait_share: float = 0.0
     _ends: list[Nanos] = field(default_factory=list)
     _values: dict[Any, Any] = field(default_factory=dict)
@@ -46,6 +48,8 @@ class QueueingServer:
         self._is_hung |= len(self._ends) + 1 == self.hangs_at
         if self._is_hung:
             return float("inf"), op
+        if self.is_down(now):
+            return now + MS, fail(op, "status-503")
         start = self._ends[-self.workers] if len(self._ends) >= self.workers else now
         self._ends.append(start + self.service_time(now))
         if op.f == "write":

@@ -49,3 +49,11 @@ def test_hang_fails_unless_the_nodes_had_no_cpu(
 ) -> None:
     server = QueueingServer(lambda now: 15 * MS, hangs_at=3, cpu_wait_share=cpu_wait_share)
     assert judge(server, time_limit="10s") == result
+
+
+def test_long_check_of_a_slow_system_survives_a_brief_error_near_its_end() -> None:
+    keys = {"workload": {"name": "register", "writes_per_key": 1}, "time_limit": "150s", "rate": 1}
+    end = run_against(QueueingServer(lambda now: 250 * MS), make_plan(**keys)).end_time
+    server = QueueingServer(lambda now: 250 * MS)
+    server.is_down = lambda now: end - 2 * SECOND < now < end - SECOND
+    assert judge(server, **keys) == ("valid", [])
