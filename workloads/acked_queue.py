@@ -90,12 +90,14 @@ class QueueTraffic:
         keys: The queues.
         unacknowledged: The values that the queues must still deliver.
         left_at: When each client that may have held a message vanished.
+        second_opinions: The client threads that must also find a queue empty during a drain.
     """
 
     def __init__(self, options: AckedQueueOptions, rng: Random) -> None:
         self.keys = numbered_keys(options.keys)
         self.unacknowledged: set[Hashable] = set()
         self.left_at: list[Nanos] = []
+        self.second_opinions = range(0)
         self._options = options
         self._rng = rng
         self._values = count(1)
@@ -234,7 +236,7 @@ class QueueDrain:
 
     def _consume(self, key: int) -> Script[bool]:
         """Receive and acknowledge one message. Return whether the queue was empty."""
-        call = yield from self._send(invoke("receive", key=key))
+        call = yield from self._receive(key)
         if is_empty_receive(call.last_op):
             return True
         if call.is_ok:
@@ -247,6 +249,17 @@ class QueueDrain:
         if not call.is_ok:  # The client's node may be down, or refuse these requests.
             self._thread = (self._thread + 1) % (len(self._runner.context.processes) - 1)
         return False
+
+    def _receive(self, key: int) -> Script[Call]:
+        """Ask for a message, and ask the next node too if a follower may have withheld it."""
+        call = yield from self._send(invoke("receive", key=key))
+        asked = self._thread
+        client_count = len(self._runner.context.processes) - 1
+        for thread in self._traffic.second_opinions[:client_count]:
+            if thread != asked and is_empty_receive(call.last_op):
+                self._thread = thread
+                call = yield from self._send(invoke("receive", key=key))
+        return call
 
     def _send(self, request: Op) -> Script[Call]:
         call = yield from self._runner.call(self._thread, request)
@@ -269,6 +282,9 @@ def build_acked_queue_workload(
     def make_checkpoint() -> gen.Generator:
         return QueueDrain(traffic, options, is_final=False).build()
 
+    def ask_each_node() -> None:
+        traffic.second_opinions = range(len(nodes))
+
     return Workload(
         name="acked-queue",
         required_operations=frozenset(operations),
@@ -286,5 +302,6 @@ def build_acked_queue_workload(
             lambda: traffic.keys,
             wind_down=gen.concat(traffic.next_abandon, gen.synchronize(None)),
             on_completion=traffic.on_event,
+            on_empty_followers=ask_each_node,
         ),
     )

@@ -27,6 +27,7 @@ from weaklink.harness.interfaces.service_check import (
     ServiceSteps,
 )
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.workloads.checkpoint import Deferred
 from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
@@ -166,20 +167,33 @@ def _make_queue_factory(
             if drain_at_end:  # Draining an empty queue would not show whether the drain works.
                 yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
 
-        drains = [invoke("drain", key=key) for key in keys]
+        has_empty_followers = False
+
+        def record_empty_followers() -> None:
+            nonlocal has_empty_followers
+            has_empty_followers = True
+
+        def make_drain() -> gen.Generator:
+            drain = retry_final_reads([invoke("drain", key=key) for key in keys])
+            if has_empty_followers:
+                return gen.on_threads(range(len(nodes)), gen.each_thread(drain))
+            return drain
+
         return Workload(
             name=name,
             required_operations=frozenset({"txn"}),
             generator=gen.to_generator(next_op),
             supports_pinned_clients=True,
-            final_generator=retry_final_reads(drains) if drain_at_end else None,
+            final_generator=Deferred(make_drain) if drain_at_end else None,
             checkers={name: checker},
             judges_checkpoints=not drain_at_end,
             wrap_client=LogBackedQueueClient,
             workload_operations=frozenset({"enqueue", "dequeue"}),
             native_operations=frozenset({"enqueue", "dequeue", "drain"}),
             keys=len(keys),
-            service_sequence=ServiceSequence(check_service, lambda: keys),
+            service_sequence=ServiceSequence(
+                check_service, lambda: keys, on_empty_followers=record_empty_followers
+            ),
         )
 
     return build_workload

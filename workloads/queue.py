@@ -209,6 +209,9 @@ def build_queue_workload(
         checkers={"queue": QueueChecker(duplicates=options.duplicates is True)},
         native_operations=frozenset({"enqueue", "dequeue"}),
         service_sequence=ServiceSequence(
-            source.check_service, lambda: ledger.keys.active, on_completion=ledger.record
+            source.check_service,
+            lambda: ledger.keys.active,
+            on_completion=ledger.record,
+            on_empty_followers=ledger.record_empty_followers,
         ),
     )

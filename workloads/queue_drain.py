@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.clients.served import is_empty_answer
 from weaklink.harness.generator.base import thread_mask
 from weaklink.harness.generator.script import Script, ScriptRunner
 from weaklink.harness.history.history import Call
@@ -32,6 +33,7 @@ class QueueLedger:
         last_consumer: The process that got the latest value.
         patience: For how long the drain asks an empty queue for values that it must still have.
         has_loss: Whether that patience has run out. The run has then failed, and waits no more.
+        has_empty_followers: Whether only some of the nodes deliver values.
         rested_at: When the plan's `recovery_time` has passed since the last service check. The
             patience does not begin earlier.
     """
@@ -44,6 +46,7 @@ class QueueLedger:
         self.last_consumer: ProcessId = 0
         self.patience = min_patience
         self.has_loss = False
+        self.has_empty_followers = False
         self.rested_at: Nanos = 0
         self._recovery_time = recovery_time
         self._min_patience = min_patience
@@ -73,6 +76,10 @@ class QueueLedger:
         self.patience = max(self.patience, self._min_patience + 2 * delay)
         self.rested_at = dequeue.end_time + self._recovery_time
 
+    def record_empty_followers(self) -> None:
+        """Note that one node's answer does not show that a queue is empty."""
+        self.has_empty_followers = True
+
     def count_spare_excuses(self, key: Any) -> int:
         """Return how many more missing values the unknown dequeues of a queue could explain."""
         return self.unknown_dequeues[key] + self._written_off[key] - len(self.awaited[key])
@@ -94,7 +101,9 @@ def drain_queues(
     for key in keys:
         yield gen.on_threads(consumers, gen.each_thread(TakeBacklog(ledger, key)))
     thread = runner.context.thread_bit(ledger.last_consumer) - 1
-    yield OnServedClient(DrainQueuesGenerator(ledger, tuple(keys)), thread)
+    yield OnServedClient(
+        DrainQueuesGenerator(ledger, tuple(keys)), thread, ledger.has_empty_followers
+    )
 
 
 class TakeBacklog(Struct, frozen=True):
@@ -189,11 +198,13 @@ class DrainQueuesGenerator(Struct, frozen=True):
 class OnServedClient(Struct, frozen=True):
     """Runs a generator on one client thread, and moves to the next whenever a request fails.
 
-    The first client's node may be a follower that refuses these requests.
+    The first client's node may be a follower that refuses these requests. With `doubts_empty`, it
+    may do so by calling the queue empty.
     """
 
     inner: gen.Generator
     thread: int = 0
+    doubts_empty: bool = False
 
     wants_events = True
 
@@ -205,6 +216,7 @@ class OnServedClient(Struct, frozen=True):
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Pass on a history event, and change the thread if it is a failed request."""
         thread = self.thread
-        if event.is_client and event.type in (FAIL, INFO) and event.code != "empty":
+        has_failed = self.doubts_empty if is_empty_answer(event) else event.type in (FAIL, INFO)
+        if event.is_client and has_failed:
             thread = (thread + 1) % (len(ctx.processes) - 1)
-        return OnServedClient(self.inner.update(ctx, event), thread)
+        return OnServedClient(self.inner.update(ctx, event), thread, self.doubts_empty)

@@ -18,10 +18,12 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import (
+    EMPTY,
     Outcome,
     classify_operation,
     classify_outcome,
     identify_error,
+    is_empty_answer,
 )
 from weaklink.harness.generator.script import Script, ScriptRunner, replace_clients
 from weaklink.harness.generator.work_limits import limit_pending
@@ -147,7 +149,6 @@ class ServiceCheck:
         self._settings = settings
         self._report = report
         report.lease = sequence.lease
-        self._baseline_counts: dict[str, int] = {}  # How many nodes served each operation.
         self._last_sent: Nanos = 0
         self._is_hurried = False
         self._may_retry_patiently = False  # Only once in a check, or else that might never end.
@@ -166,6 +167,8 @@ class ServiceCheck:
                 failure = replace(failure, is_new_key=True)
         self._report.baseline_failure = failure
         self._report.setbacks.clear()
+        if any(EMPTY in codes for codes in self._report.measured_refusals.values()):
+            sequence.on_empty_followers()
 
     def connect_clients(self) -> Script[None]:
         """Wait until each client has been served, or until the timeout has passed without that.
@@ -301,8 +304,8 @@ class ServiceCheck:
         for operation, nodes in served.items():
             steady = [node for node in nodes if (operation, node) not in refusals]
             count = 1 if is_changing else max(1, len(steady))
-            earlier = self._baseline_counts.get(operation, count)
-            self._baseline_counts[operation] = min(count, earlier)
+            earlier = self._report.server_counts.get(operation, count)
+            self._report.server_counts[operation] = min(count, earlier)
 
     def _track_errors(
         self, result: _Round, started: Nanos, settled_at: Mapping[tuple[str, str], Nanos]
@@ -467,10 +470,11 @@ class ServiceCheck:
         nodes = nodes[first:] + nodes[:first]
         result = _Round(turn)
         self._has_timed_out = False
+        server_counts = self._report.server_counts
         yield from self._run_round(run, key, nodes if is_full else nodes[:1], result)
         if is_full and not result.failures:
             for (operation, node), call in result.refused.items():
-                required = self._baseline_counts.get(operation, 1) - len(self.exempt_nodes)
+                required = server_counts.get(operation, 1) - len(self.exempt_nodes)
                 if len(result.served[operation]) < required:
                     result.failures.append(_make_failure(ServiceSymptom.REFUSED, call, [node]))
         return result.summarize_failures()
@@ -496,6 +500,30 @@ class ServiceCheck:
     def _run_step(
         self, step: ServiceStep, node: NodeId, previous: Call | None, result: _Round
     ) -> Script[Call | None]:
+        """Ask the nodes in turn, and again while a queue's value has shown at none of them."""
+        deadline = self._runner.now + (self._settings.short_waits.effect or self._settings.timeout)
+        while True:
+            earlier = dict(result.refused)
+            call = yield from self._ask_nodes(step, node, previous, result)
+            empties = {
+                target: refusal
+                for (operation, target), refusal in result.refused.items()
+                if refusal is not earlier.get((operation, target))
+                if step.shows_effect and is_empty_answer(refusal.last_op)
+            }
+            if call or not empties or result.failures[-1].symptom is not ServiceSymptom.REFUSED:
+                return call
+            result.failures.pop()
+            if self._runner.now > deadline:
+                *_, last = empties.values()
+                result.failures.append(_make_failure(ServiceSymptom.NO_EFFECT, last, [*empties]))
+                return None
+            result.refused = earlier  # The value may only be late.
+            yield gen.sleep(RETRY_DELAY)
+
+    def _ask_nodes(
+        self, step: ServiceStep, node: NodeId, previous: Call | None, result: _Round
+    ) -> Script[Call | None]:
         """Send a step through `node`, or through another if it refuses. Return None on failure."""
         report = self._report
         if step.client is None:
@@ -509,14 +537,15 @@ class ServiceCheck:
             routes = [(thread, named or report.homes[thread])]
 
         for thread, target in routes:
-            call, lacks_effect = yield from self._await_effect(step, thread, target)
+            empty_wait = self._choose_empty_wait(target, previous) if result.is_baseline else None
+            call, lacks_effect = yield from self._await_effect(step, thread, target, empty_wait)
             operation = classify_operation(call.invoke)
             if step.client is not None:
                 self._bound_operations.add(operation)
             if lacks_effect and call.is_ok:
                 failure = _make_failure(ServiceSymptom.NO_EFFECT, call, [target])
                 break
-            if call.is_ok:
+            if call.is_ok and not (step.shows_effect and is_empty_answer(call.last_op)):
                 result.served.setdefault(operation, set()).add(target)
                 self._starting_nodes.discard(target)
                 return call
@@ -538,13 +567,21 @@ class ServiceCheck:
             yield from self._send(step.cleanup, thread, target)
         return None
 
+    def _choose_empty_wait(self, node: NodeId, previous: Call | None) -> Nanos:
+        """Return for how long a node may call a queue empty, before the baseline asks another."""
+        has_accepted = previous is not None and self._report.find_node(previous.invoke) == node
+        return SETTLE_TIME if has_accepted else CONFLICT_TIME
+
     def _await_effect(
-        self, step: ServiceStep, thread: int, node: NodeId
+        self, step: ServiceStep, thread: int, node: NodeId, empty_wait: Nanos | None = None
     ) -> Script[tuple[Call, bool]]:
         """Repeat a step while it is rejected, or lacks its effect.
 
         Even on an idle system, a step may briefly conflict with the one before it. In CRAQ, the
         tail acknowledges a write while the head still rejects a compare-and-set of that key.
+
+        A follower may call a queue empty, and leave its values to the leader. So that answer counts
+        as a refusal once it has lasted for `empty_wait`.
 
         Returns:
             The last call, and whether the effect never showed.
@@ -562,7 +599,9 @@ class ServiceCheck:
 
             misses.append(call.invoke.time)
             waited = call.invoke.time - started
-            is_empty = step.shows_effect is not None and call.last_op.code == "empty"
+            is_empty = step.shows_effect is not None and is_empty_answer(call.last_op)
+            if is_empty and empty_wait is not None and waited > empty_wait:
+                return call, False
             lacks_effect = call.is_ok or is_empty
             if waited > (self._settings.short_waits.effect or self._settings.timeout):
                 return call, lacks_effect

@@ -25,6 +25,7 @@ from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.clients.served import (
     PLAIN_READ_OPS,
     WRITING_TXN,
+    Outcome,
     classify_operation,
     is_read_micro_op,
 )
@@ -61,6 +62,25 @@ def _find_broken_operation(history: History) -> str:
     return ""
 
 
+def _find_followers(history: History) -> set[NodeId]:
+    """Return the nodes of a program that leave their reads to a leader.
+
+    They redirect them, or refuse them. A refusal counts only if one node served in the baseline.
+    Where several did, the node that refused may have been broken from the start.
+    """
+    ledger = get_ledger(history)
+    server_counts = ledger.report.server_counts
+    followers = set()
+    for read in ledger.requests:
+        if read.operation not in PLAIN_READ_OPS or not server_counts:
+            continue
+        is_redirected = read.call.is_ok and read.call.served_by not in ("", read.node)
+        is_refused = read.outcome is Outcome.REFUSED and server_counts.get(read.operation) == 1
+        if is_redirected or is_refused:
+            followers.add(read.node)
+    return followers
+
+
 def _format_thresholds(counts: Mapping[str, int]) -> str:
     values = ", ".join(f"{key}: {count}" for key, count in counts.items())
     return f"thresholds: {{{values}}}"
@@ -73,8 +93,8 @@ def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
     setting = _format_thresholds(reached)
     if reached == {"reads_per_node": 0}:
         return (
-            f"If only the leader serves reads, set `{setting}` in the plan. "
-            "Otherwise look for the cause in the node's log."
+            "Look for the cause in the node's log. If it is not meant to serve reads, set "
+            f"`{setting}` in the plan."
         )
     return f"Increase {increase}. If so few are expected, set `{setting}` in the plan."
 
@@ -101,7 +121,7 @@ class ThresholdChecker(StagedChecker):
 
     Args:
         required_ops: The operations (values of `f`) that must have succeeded.
-        nodes: The nodes that must have served reads.
+        nodes: The nodes that must have served reads. By default, a follower need not.
     """
 
     def __init__(
@@ -116,6 +136,7 @@ class ThresholdChecker(StagedChecker):
         self._min_ok_ops = _or_default(thresholds.min_ok_ops, DEFAULT_MIN_OK_OPS)
         self._has_default_minimum = thresholds.min_ok_ops is UNSET
         self._reads_per_node = _or_default(thresholds.reads_per_node, 1)
+        self._excuses_followers = thresholds.reads_per_node is UNSET
         self._required_ops = tuple(required_ops)
         self._nodes = tuple(nodes)
 
@@ -170,10 +191,12 @@ class ThresholdChecker(StagedChecker):
         if "txn" in self._required_ops and by_f["txn"] >= self._min_ok_ops:
             operations |= self._find_transaction_shortfalls(history)
         has_reads = any(f in PLAIN_READ_OPS for f in self._required_ops)
+        idle = [node for node in self._nodes if has_reads and by_node[node] < self._reads_per_node]
+        followers = _find_followers(history) if idle and self._excuses_followers else set()
         reads = {
             f"{node} served {pluralize(by_node[node], 'read')}": by_node[node]
-            for node in self._nodes
-            if has_reads and by_node[node] < self._reads_per_node
+            for node in idle
+            if node not in followers
         }
         shortfalls = (
             _Shortfall("min_ok_ops", self._min_ok_ops, operations),

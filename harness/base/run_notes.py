@@ -19,6 +19,7 @@ class NoteCode(StrEnum):
     OPERATION_ALWAYS_FAILED = "operation-always-failed"
     NODE_ALWAYS_FAILED = "node-always-failed"
     MISMATCH_NOT_DECLARED = "mismatch-not-declared"
+    OUTCOME_NOT_DECLARED = "outcome-not-declared"
     READS_ALWAYS_EMPTY = "reads-always-empty"
     READS_NOT_CHECKED = "reads-not-checked"
     STALE_READS_PERMITTED = "stale-reads-permitted"

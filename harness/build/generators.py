@@ -15,6 +15,7 @@ from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.build.state_rounds import repeat_rounds
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.clients.served import Outcome, classify_outcome
+from weaklink.harness.generator.leader_seeking import seek_leader
 from weaklink.harness.generator.recovery import AfterBaseline, RecoveryObserver
 from weaklink.harness.generator.routing import RoutingGenerator
 from weaklink.harness.generator.script import (
@@ -140,7 +141,7 @@ class GeneratorBuilder:
         elif self._built.workload.rounds:
             main = self._runner.run(repeat_rounds(self._built, self._runner, self._watcher))
         else:
-            main = self._route_requests(self._build_main_phase(ops))
+            main = self._route_requests(self._build_main_phase(self._seek_leader(ops)))
         run = gen.concat(main, gen.synchronize(ending))
         if not self._delays_workload:
             return run
@@ -165,7 +166,8 @@ class GeneratorBuilder:
             self._built, self._runner, recovery, self._online, calibrates=calibrates
         )
         self._episode_stage = stage
-        workload = self._route_requests(self._pin_clients(gen.clients(stage.hurry(ops))))
+        requests = self._seek_leader(stage.hurry(ops))
+        workload = self._route_requests(self._pin_clients(gen.clients(requests)))
         return stage.build(back_off(OUTAGE_GAP, workload) if self._runs_processes else workload)
 
     def _build_main_phase(self, ops: gen.Generator) -> gen.Generator:
@@ -425,6 +427,14 @@ class GeneratorBuilder:
         readers = range(first_reader, first_writer)
         writers = range(first_writer, plan.concurrency)
         return gen.with_pinned_clients(main, readers, writers, self._built.nodes, self._is_read)
+
+    def _seek_leader(self, ops: gen.Generator) -> gen.Generator:
+        """Give most requests to the clients of nodes that serve them, if the workload allows it."""
+        plan = self._plan
+        if plan.route or not (self.has_baseline and self._built.workload.supports_pinned_clients):
+            return ops
+        unpinned = plan.concurrency - len(plan.pinned_clients)
+        return seek_leader(self._report, self._report.homes[:unpinned], ops)
 
     def _route_requests(self, main: gen.Generator) -> gen.Generator:
         """Address the requests of `main` as the plan's `route` says."""

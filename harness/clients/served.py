@@ -18,6 +18,7 @@ from weaklink.harness.history.op import CLIENT_DIED, FAIL, INVOKE, OK, Op
 PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 READ_ONLY_TXN = "read-only txn"
 WRITING_TXN = "writing txn"
+EMPTY = "empty"  # The error code of a request that found nothing in a queue.
 # A healthy system never rejects these indefinitely, unlike a compare-and-set or a dequeue.
 _UNCONDITIONAL_OPS = frozenset(
     {*PLAIN_READ_OPS, "elements", "write", "put", "set", "add", "append", "insert", "increment",
@@ -139,10 +140,19 @@ def identify_error(completion: Op) -> str:
     >>> identify_error(fail(invoke("write"), ["refused", "READONLY try n2"]))
     'refused-READONLY'
     """
+    if is_empty_answer(completion):
+        return EMPTY
     match completion.error:
         case ["refused" | "error-reply", str(message)] if word := re.search(r"\w+", message):
             return f"refused-{word[0]}"
     return str(completion.code)
+
+
+def is_empty_answer(completion: Op) -> bool:
+    """Return whether a completion says that a queue is empty, as an error or as a success."""
+    if completion.type == OK:
+        return completion.value is None and completion.f in ("dequeue", "receive")
+    return str(completion.code) == EMPTY
 
 
 def _is_rejection(completion: Op, code: str) -> bool:

@@ -92,6 +92,8 @@ class ServiceSequence(Struct, frozen=True):
         wind_down: Generates the operations that end the workload's unfinished business, such as
             the releases of the locks that clients hold when it stops.
         on_completion: Receives the completion of each request of the check, even if it failed.
+        on_empty_followers: Is called if some nodes may call a queue empty, although another node
+            has its values. A drain must then ask each node.
     """
 
     run: Callable[[Any], ServiceSteps]
@@ -102,6 +104,7 @@ class ServiceSequence(Struct, frozen=True):
     lease: Nanos = 0
     wind_down: Any = None  # harness.generator.GeneratorLike
     on_completion: Callable[[Op], None] = lambda completion: None
+    on_empty_followers: Callable[[], None] = lambda: None
 
 
 class ServiceSymptom(StrEnum):
@@ -163,6 +166,7 @@ class ServiceReport(Struct, omit_defaults=True):
         declared_refusals: The error codes in the plan's `refusals`.
         measured_refusals: For each kind of operation, the error codes that a node kept giving in
             the baseline while another node served the operation.
+        server_counts: For each kind of operation, how many nodes served it in the baseline.
         baseline_failure: Why the baseline did not pass. The run then has no workload or faults.
         failure: Why the check after the healing did not pass.
         setbacks: The periods after the healing in which a round kept failing, or a write did not
@@ -174,6 +178,7 @@ class ServiceReport(Struct, omit_defaults=True):
     homes: tuple[NodeId, ...] = ()
     declared_refusals: tuple[str, ...] = ()
     measured_refusals: dict[str, list[str]] = {}
+    server_counts: dict[str, int] = {}
     baseline_failure: ServiceFailure | None = None
     failure: ServiceFailure | None = None
     setbacks: list[tuple[Nanos, Nanos]] = []

@@ -303,7 +303,7 @@ class Thresholds(Options, kw_only=False):
         min_ok_ops: Successful operations of each type that the workload uses. The default is 10,
             or 1 for custom operations.
         reads_per_node: Successful reads that each node must have served. The default is 1, or 0 for
-            custom operations.
+            custom operations, and for a program's node that leaves its reads to the leader.
         min_ok_ops_during_faults: Successful operations while each kind of fault was active. Use 0
             if the faults are meant to stop the whole system. The default is 1, or 0 for custom
             operations.

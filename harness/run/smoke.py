@@ -243,6 +243,8 @@ def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
     if workload.smoke_generator is not None:
         return gen.clients(_OneAtATime(workload.smoke_generator))
     names = workload.workload_operations or workload.required_operations
+    if workload.service_sequence:  # Without a baseline, any node may be such a follower.
+        workload.service_sequence.on_empty_followers()
 
     def has_seen_enough() -> bool:
         completions = [op for op in events if op.is_client and op.type != INVOKE]

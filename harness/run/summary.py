@@ -12,6 +12,7 @@ from weaklink.checker.run import node_reports
 from weaklink.harness.analysis.recovery_times import RecoveryTimes, measure_recovery_times
 from weaklink.harness.analysis.time_use import TimeUse, divide_run_clock
 from weaklink.harness.analysis.uniform_failures import warn_uniform_failures
+from weaklink.harness.analysis.unknown_outcomes import warn_undeclared_response
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
@@ -28,7 +29,7 @@ from weaklink.harness.check.trigger_hits import find_trigger_hits
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F
 from weaklink.harness.interfaces.server_settings import ReportsSettings
-from weaklink.harness.plan.schema import Plan, list_package_names
+from weaklink.harness.plan.schema import PROGRAM, Plan, list_package_names
 from weaklink.harness.report.extensions import get_report_extension
 from weaklink.harness.report.text.evidence import collect_evidence
 from weaklink.harness.report.text.failure_faults import describe_faults_near_violation
@@ -171,6 +172,13 @@ def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
     return f"{signature} [{plan.name}]"
 
 
+def _suggest_declaration(plan: Plan, history: History) -> Iterator[RunNote]:
+    """Yield a note on unknown outcomes, unless a client program or `unknown_if` decides them."""
+    client = plan.system.options.get("client") if plan.system.name == PROGRAM else None
+    if isinstance(client, Mapping) and not (client.get("command") or client.get("unknown_if")):
+        yield from warn_undeclared_response(history)
+
+
 def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -> Iterator[RunNote]:
     """Yield the warnings and other notes that accompany a run's verdicts."""
     plan = run.plan
@@ -196,6 +204,7 @@ def _collect_notes(run: FinishedRun, check_results: Mapping[str, CheckResult]) -
         # The evidence check, if there is one, already reports an operation that always failed.
         if note.code != NoteCode.OPERATION_ALWAYS_FAILED or EVIDENCE_CHECK not in check_results:
             yield note
+    yield from _suggest_declaration(plan, history)
     yield from note_omissions(check_results)
     if not plan.has_opaque_operations and not any(run_gaps.find_unchecked_reads(plan, history)):
         yield from warn_unchecked_reads(history)  # Faults excuse all of them.

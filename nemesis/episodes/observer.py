@@ -9,7 +9,12 @@ from msgspec import convert
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.clients.served import classify_outcome, is_local
+from weaklink.harness.clients.served import (
+    classify_operation,
+    classify_outcome,
+    identify_error,
+    is_local,
+)
 from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
@@ -129,7 +134,9 @@ class ServiceObserver:
         is_evidence = not (self._sends_updates and is_read(invocation))
         if not is_evidence or node in self._ignored_nodes:
             return
-        if not classify_outcome(completion).is_served:
+        # A follower's refusal may look like a rejection, as the status 400 or an empty queue does.
+        measured = self._report.measured_refusals.get(classify_operation(invocation), ())
+        if not classify_outcome(completion).is_served or identify_error(completion) in measured:
             return
         if not self.has_served and self._first_update is not None:
             self.outage = completion.time - self._first_update

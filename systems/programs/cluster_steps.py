@@ -45,7 +45,8 @@ class ClusterStep(HttpRequest):
         ok_on: Further statuses that mean success, such as 409 or `ALREADY_EXISTS`.
         command: Instead of a request, a command that must exit with status 0.
         node: The node that receives the request, or on whose host the command runs: `target`,
-            `contact`, `leader`, or a name. Without it, a command runs on the controller's machine.
+            `contact`, `leader`, or a name. Without it, a command runs on the controller's machine,
+            and a request of `post_start` goes to the first node that accepts it.
         capture: Values to take from the response or the output, as `name: path`, for use as
             placeholders. The step fails if one is null or an empty list.
         match: A regular expression that the response or the output must contain. Each named group,

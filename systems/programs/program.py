@@ -119,7 +119,7 @@ from weaklink.systems.programs.placeholders import (
     render_argv,
 )
 from weaklink.systems.programs.program_grpc import ProgramGrpc
-from weaklink.systems.programs.program_operations import ProgramOperations, StepFailedError
+from weaklink.systems.programs.program_operations import ProgramOperations, StepRefusedError
 from weaklink.systems.programs.program_options import (
     DumpOptions,
     GrpcCallOptions,
@@ -216,7 +216,7 @@ class ProgramSystem(ExternalSystem):
         )
         self._placeholders.service_placeholders = service_placeholders or {}
         self._operations = ProgramOperations(
-            options, self._placeholders, self._send_step, lambda: self.cluster_values
+            options, self.nodes, self._placeholders, self._send_step, lambda: self.cluster_values
         )
         self._grpc = ProgramGrpc(options, self._operations.locate_steps(), self._client_headers)
         errors += [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
@@ -688,26 +688,39 @@ class ProgramSystem(ExternalSystem):
         self._ready_nodes[node.name] = node
         if len(self._ready_nodes) < len(self.nodes):
             return True
-        post_start = partial(
-            self._operations.run, operations.POST_START, self.nodes[0], self._formed_cluster
-        )
-        if options.post_start and not await self._bootstrap_tasks.poll_task("setup", post_start):
+        if options.post_start and not await self._poll_post_start():
             return False
         if not self._sql:
             return True
         setup = partial(self._run_sql_setup, self._sql)
         return await self._bootstrap_tasks.poll_task("client.sql.setup", setup)
 
+    async def _poll_post_start(self) -> bool:
+        try:
+            return await self._bootstrap_tasks.poll_task("setup", self._run_post_start)
+        except InfrastructureError as error:  # The node that became ready last is not at fault.
+            raise error.with_context(node=self._get_leader() or self.nodes[0]) from None
+
+    async def _run_post_start(self) -> None:
+        cluster = self._formed_cluster
+        if cluster and self._options.role and self._operations.names_leader(operations.POST_START):
+            cluster = msgspec.structs.replace(cluster, leader=await self._ask_for_leader())
+        await self._operations.run(operations.POST_START, self.nodes[0], cluster)
+
     async def _run_sql_setup(self, sql: SqlClientFactory) -> None:
         node = sql.node or self.nodes[0]
-        if node == LEADER:  # The driver does not poll the roles yet.
-            queries = map(self.role, self._ready_nodes.values())
-            answers = await asyncio.gather(*queries, return_exceptions=True)
-            node = self._get_leader()
-            if not node:
-                message = f"no node reports being the leader: {', '.join(map(str, answers))}"
-                raise make_setup_error(message, is_permanent=False)
+        if node == LEADER:
+            node = await self._ask_for_leader()
         await sql.run_setup(self._listen_addresses[node])
+
+    async def _ask_for_leader(self) -> NodeId:
+        """Return the leader during the setup, when the driver does not poll the roles yet."""
+        queries = map(self.role, self._ready_nodes.values())
+        answers = await asyncio.gather(*queries, return_exceptions=True)
+        if leader := self._get_leader():
+            return leader
+        message = f"no node reports being the leader: {', '.join(map(str, answers))}"
+        raise make_setup_error(message, is_permanent=False)
 
     async def _poll_healthcheck_command(self, node: NodeAddress) -> bool:
         if not self._healthcheck.command:
@@ -779,7 +792,7 @@ class ProgramSystem(ExternalSystem):
             response = await http.request(**render_request(step, values))
         if not (response.is_success or step.handles_status(response.status_code)):
             body = truncate_middle(response.text.strip(), 300)
-            raise StepFailedError(f"{node} responded with status {response.status_code}: {body}")
+            raise StepRefusedError(f"{node} responded with status {response.status_code}: {body}")
         return response.text
 
     def _get_placeholders(self, node: NodeId, *, is_public: bool = False) -> PlaceholderValues:

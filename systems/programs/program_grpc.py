@@ -22,7 +22,7 @@ from weaklink.harness.clients.requests import CONDITION_KEYS, GrpcRequest
 from weaklink.harness.interfaces.external_settings import ClientLibrary
 from weaklink.harness.interfaces.node_address import NodeAddress
 from weaklink.systems.programs.cluster_steps import ClusterStep
-from weaklink.systems.programs.program_operations import StepFailedError
+from weaklink.systems.programs.program_operations import StepRefusedError
 from weaklink.systems.programs.program_options import (
     GrpcCallOptions,
     HealthcheckOptions,
@@ -187,7 +187,7 @@ class ProgramGrpc:
         response = await self._send(node, request, placeholders, timeout_s)
         if not (response.is_ok or response.status_name in step.ok_on):
             problem = f"responded with status {response.status_name}: {response.excerpt()}"
-            raise StepFailedError(f"{node.name} {problem}")
+            raise StepRefusedError(f"{node.name} {problem}")
         if response.is_ok:
             return json.dumps(response.body, ensure_ascii=False)
         return str(response.body)

@@ -65,6 +65,10 @@ class StepFailedError(Exception):
     """A step did not succeed."""
 
 
+class StepRefusedError(StepFailedError):
+    """A node answered a request with an error."""
+
+
 class _NotFoundError(StepFailedError):
     """A step's output lacks what its `match` or `capture` looks for."""
 
@@ -74,6 +78,7 @@ class ProgramOperations:
 
     Args:
         options: The program's description.
+        nodes: The names of its nodes.
         placeholders: The placeholders of its nodes.
         send: Performs one step.
         get_values: Returns the mapping in which to keep each node's captured values.
@@ -82,11 +87,13 @@ class ProgramOperations:
     def __init__(
         self,
         options: ProgramOptions,
+        nodes: Sequence[NodeId],
         placeholders: NodePlaceholders,
         send: StepSender,
         get_values: Callable[[], dict[str, Any]],
     ) -> None:
         self._options = options
+        self._nodes = nodes
         self._placeholders = placeholders
         self._send = send
         self._get_values = get_values
@@ -96,6 +103,7 @@ class ProgramOperations:
             self._steps[AFTER_START] = self._steps[JOIN]
         self._finished_steps = defaultdict[tuple[OptionPath, NodeId], int](int)
         self._mismatches: dict[OptionPath, str] = {}
+        self._setup_node: NodeId = ""  # The node that accepted the latest request of `post_start`.
         self.captured_names = self._list_captured_names(self._steps)
         self.shared_names = self._list_captured_names(_ABOUT_CLUSTER)
 
@@ -119,13 +127,19 @@ class ProgramOperations:
         """Return whether a removal sends a request to its target. A command needs only its host."""
         return any(step.node == TARGET and not step.command for step in self._steps.get(LEAVE, ()))
 
+    def names_leader(self, operation: OptionPath) -> bool:
+        """Return whether a step of an operation goes to the leader, or has its placeholders."""
+        steps = self._steps[operation]
+        names = {*_list_placeholders(steps), *(step.node for step in steps)}
+        return any(name.partition("_")[0] == LEADER for name in names - set(self.captured_names))
+
     def find_errors(self, names: Collection[str], nodes: Sequence[NodeId]) -> Iterator[OptionError]:
         """Yield the errors in the steps. `names` are the placeholders of a node's command."""
         known = [*names, *self.captured_names]
         leader_names = [name.replace(CONTACT, LEADER) for name in names if name.startswith(CONTACT)]
         reserved = {*names, *leader_names} - REDEFINABLE_NAMES
         for operation, option in self._written.items():
-            has_leader = self._options.role and operation not in (*_RUN_ONCE, EACH_START)
+            has_leader = self._options.role and operation not in (FORM, JOIN, EACH_START)
             available = [*known, *leader_names] if has_leader else known
             places = [TARGET, CONTACT, LEADER] if has_leader else [TARGET, CONTACT]
             written: list[tuple[OptionPath, object]] = pair_with_paths(operation, option)
@@ -136,12 +150,18 @@ class ProgramOperations:
                     yield from check_placeholders(path, step, available)
                     continue
                 yield from step.check_templates(path, available)
-                if step.node:
+                if step.node and not self._seeks_leader(operation, step):
                     yield from check_node((*path, "node"), step.node, [*nodes, *places])
                 for name in sorted(reserved.intersection(step.list_captured_names())):
                     message = f"{{{name}}} is a placeholder already: capture it under another name"
                     yield OptionError(path, message, OptionCode.CONFLICT)
         yield from self._check_new_members(nodes)
+
+    def _seeks_leader(self, operation: OptionPath, step: ClusterStep) -> bool:
+        """Return whether a step goes to one node after another, until one accepts it."""
+        if operation != POST_START or step.command:
+            return False
+        return not step.node or (step.node == LEADER and not self._options.role)
 
     def _check_new_members(self, nodes: Sequence[NodeId]) -> Iterator[OptionError]:
         """Yield an error if nodes always join through the same node, which may be the new one."""
@@ -198,19 +218,23 @@ class ProgramOperations:
     ) -> dict[str, Any]:
         name = ".".join(map(str, operation))
         values = {**self._placeholders.by_node[node], **self.get_captured(node)}
+        seeks_leader = self._seeks_leader(operation, step)
         places = {TARGET: node}
         if cluster:
             values |= self._placeholders.describe_cluster(node, cluster)
             places[CONTACT] = cluster.contact
         if cluster and cluster.leader:
             places[LEADER] = cluster.leader
-        elif step.node == LEADER or _list_placeholders(step) - values.keys():
+        elif (step.node == LEADER and not seeks_leader) or _list_placeholders(step) - values.keys():
             raise StepFailedError(f"{name}: no node reports being the leader")
 
         is_for_contact = operation in _SENT_TO_CONTACT and not step.command
         place = step.node or (CONTACT if is_for_contact else TARGET)
         try:
-            output = await self._send(step, places.get(place, place), values, cluster)
+            if seeks_leader:
+                output = await self._send_to_any_node(step, values, cluster)
+            else:
+                output = await self._send(step, places.get(place, place), values, cluster)
         except Exception as error:
             problem = f"{name}: {format_client_error(error)}"
             # A step such as an initialization succeeds only once, which would hide the error.
@@ -224,6 +248,21 @@ class ProgramOperations:
             if isinstance(error, _NotFoundError):
                 raise _NotFoundError(f"{name}: {error}") from None
             raise StepFailedError(f"{name}: {error}") from None
+
+    async def _send_to_any_node(
+        self, step: ClusterStep, values: PlaceholderValues, cluster: ClusterContext | None
+    ) -> str:
+        """Send a request to the next node while they answer with errors. Return its response."""
+        refusals = []
+        for node in sorted(self._nodes, key=lambda node: node != self._setup_node):
+            try:
+                output = await self._send(step, node, values, cluster)
+            except StepRefusedError as refusal:
+                refusals.append(str(refusal).removesuffix(": "))
+            else:
+                self._setup_node = node
+                return output
+        raise StepRefusedError("; ".join(refusals))
 
 
 def capture_values(step: ClusterStep, output: str, values: PlaceholderValues) -> dict[str, Any]:

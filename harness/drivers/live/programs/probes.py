@@ -82,9 +82,10 @@ class ReadinessProbe:
         started = time.monotonic()
         awaits_connection = settings.connects_at_startup
         grace_s = min(FIRST_CONNECTION_TIMEOUT_S, settings.startup_timeout_s / 2)
+        setup_error: InfrastructureError | None = None  # It names the node that it is about.
 
         async def is_ready(address: NodeAddress) -> bool:
-            nonlocal awaits_connection
+            nonlocal awaits_connection, setup_error
             if ready_text:
                 await _check_log(member, ready_text)
             elif not address.ports:
@@ -99,9 +100,22 @@ class ReadinessProbe:
             _check_health(member)
             if settings.ready_request:
                 self._probe_times[member.name][settings.ready_request] = time.monotonic()
-            return await check_ready(self._system, address)
+            try:
+                return await check_ready(self._system, address)
+            except InfrastructureError as error:
+                is_setup = error.code == ErrorCode.SETUP_REQUEST_FAILED
+                setup_error = error if is_setup and "node" in error.info.fields else None
+                raise
 
-        await self._wait_until(member, is_ready, "ready", max_interval_s=self._max_interval_s)
+        try:
+            await self._wait_until(member, is_ready, "ready", max_interval_s=self._max_interval_s)
+        except InfrastructureError as error:
+            if setup_error is None or error.code != ErrorCode.NODE_START_TIMEOUT:
+                raise
+            context = (
+                f"the nodes were ready, but not set up within {settings.startup_timeout_s:g} s"
+            )
+            raise setup_error.with_context(context) from None
 
     async def wait_for_restart(
         self, member: ClusterMember, *, until_serving: bool, should_stop: Callable[[], bool]
