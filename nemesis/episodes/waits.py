@@ -86,20 +86,23 @@ class Waits:
         self._load.end_volleys()
 
     def for_split_write(self, nodes: Sequence[NodeId], timeout: Nanos) -> Script[None]:
-        """Wait until most of `nodes` are writing across the boundary of a sector, or else any."""
+        """Wait until most of `nodes` are writing across the boundary of a sector, or else any.
+
+        A volley gives a system that writes in batches a long one. More requests than that would
+        pile up in the logs, and lead to a snapshot that replaces the torn log after the restart.
+        """
         changes = FileChanges()
         start = self._runner.now
-        if self._may_hurry:  # A system that writes in batches then has a long one.
-            self._send_volley()
-            yield gen.sleep(POLL_INTERVAL)
-            self._load.end_volleys()
         while self._is_before(start + timeout):
             yield from self._follow_files(changes, nodes)
             now = self._runner.now
             needed = len(nodes) // 2 + 1 if now < start + timeout // 3 else 1
             if len(changes.list_splitting_nodes(now)) >= needed:
-                return
+                break
+            if self._may_hurry and self._has_room():
+                self._send_volley()
             yield gen.sleep(POLL_INTERVAL)
+        self._load.end_volleys()
 
     def for_snapshot(
         self, nodes: Sequence[NodeId], nodes_out: Collection[NodeId], timeout: Nanos
