@@ -8,7 +8,6 @@ from typing import Any
 from weaklink.harness.base.json_path import find_path_error, select_path
 from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError, Options
 from weaklink.harness.clients.outcome import (
-    CONDITIONAL_OPERATIONS,
     MISMATCH_CODES,
     DeclaredFailureError,
     DefiniteFailureError,
@@ -22,6 +21,7 @@ from weaklink.harness.clients.requests import (
     check_statuses,
 )
 from weaklink.harness.clients.response import ServiceResponse
+from weaklink.harness.clients.served import CONDITIONAL_OPERATIONS
 from weaklink.harness.history.op import Op
 
 DECLARATION_KEYS = ("mismatch_if", "unknown_if", "fail_if")

@@ -75,7 +75,6 @@ def describe_failure(error: BaseException) -> str:
     return format_client_error(error)
 
 
-CONDITIONAL_OPERATIONS = frozenset(("cas", "acquire", "release", "transfer"))
 # Operations that had no effect if the response means "not found".
 NEEDS_TARGET = frozenset(("write", "cas", "add", "enqueue", "transfer", "ack", "reject"))
 # The error tag of each operation whose precondition does not hold. Checkers take it as an

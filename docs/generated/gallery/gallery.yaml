@@ -782,7 +782,6 @@ codes_without_graph:
   - baseline-failed
   - recovered-late
   - recovery-not-observed
-  - machine-saturated
   - outage-after-corruption
   - replicas-diverged
   - state-differs

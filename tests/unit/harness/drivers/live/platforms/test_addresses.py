@@ -10,6 +10,7 @@ import pytest
 from weaklink.harness.drivers.live.links.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms.addresses import ExternalNetwork
+from weaklink.harness.interfaces.external_settings import NodeSettings
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.nemesis.actions import CLIENTS
 
@@ -29,6 +30,7 @@ def test_nodes_keep_default_ports_only_on_separate_hosts_without_a_base_port(
 ) -> None:
     config = Mock(system=Mock(ExternalSystem), ports=offered)
     config.system.service_of.return_value.node_settings.ports = {"client": 80, "peer": 81}
+    config.system.node_settings = NodeSettings()
     config.driver_options.return_value = LiveOptions(base_port=base_port)
     first = Mock(address="10.77.0.1")
     second = Mock(address="10.77.0.2")
