@@ -16,15 +16,18 @@ from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.driver import (
     NODES_INSPECTED,
+    CpuUse,
     ExtendTimeoutsCommand,
-    MeasureCpuWaitsCommand,
+    MeasureCpuUseCommand,
 )
 
 PATIENT_TIMEOUT = 10 * SECOND  # Nobody would call a server alive that is slower when it is idle.
 TIMEOUT_FACTOR = 3  # A timeout is this multiple of the slowest operation, whose latency varies.
 RECENT_LATENCIES = 5  # The median of these ignores a cold start, or the wait for a backlog.
-# A node that waits for a CPU for this share of the time has had no fair chance to answer.
-STARVED_SHARE = 0.5
+# A node has had no fair chance to answer if it mostly waited for a CPU, and hardly got one. One
+# whose own threads spin waits as much, but it also runs.
+MIN_STARVED_WAIT_SHARE = 0.5
+MAX_STARVED_RUN_SHARE = 0.15
 
 
 class Patience:
@@ -41,7 +44,7 @@ class Patience:
         self._runner = runner
         self._latencies = defaultdict[str, deque[Nanos]](lambda: deque(maxlen=RECENT_LATENCIES))
         self._began_at: Nanos = 0
-        self._cpu_waits: Mapping[NodeId, Nanos] = {}
+        self._cpu_uses: Mapping[NodeId, CpuUse] = {}
 
     @property
     def slowest_latency(self) -> Nanos:
@@ -63,7 +66,7 @@ class Patience:
         self.is_active = True
         self._latencies.clear()  # The system may have become slower.
         self._began_at = self._runner.now
-        self._cpu_waits = yield from self._measure_cpu_waits()
+        self._cpu_uses = yield from self._measure_cpu_use()
         yield tell_driver(ExtendTimeoutsCommand(max(timeout, self.min_timeout)))
 
     def end(self) -> Script[None]:
@@ -71,13 +74,18 @@ class Patience:
         yield from self.extend_timeouts(min(TIMEOUT_FACTOR * self.slowest_latency, PATIENT_TIMEOUT))
 
     def list_starved_nodes(self) -> Script[tuple[NodeId, ...]]:
-        """Return the nodes that have mostly waited for a CPU since `begin`."""
-        waits = yield from self._measure_cpu_waits()
-        limit = STARVED_SHARE * (self._runner.now - self._began_at)
-        return tuple(
-            node for node, wait in waits.items() if wait - self._cpu_waits.get(node, wait) > limit
-        )
+        """Return the nodes that have needed a CPU since `begin`, and have hardly got one."""
+        uses = yield from self._measure_cpu_use()
+        elapsed = self._runner.now - self._began_at
+        starved = []
+        for node, use in uses.items():
+            earlier = self._cpu_uses.get(node, use)
+            has_waited = use.wait_time - earlier.wait_time > MIN_STARVED_WAIT_SHARE * elapsed
+            has_run = use.run_time - earlier.run_time > MAX_STARVED_RUN_SHARE * elapsed
+            if has_waited and not has_run:
+                starved.append(node)
+        return tuple(starved)
 
-    def _measure_cpu_waits(self) -> Script[dict[NodeId, Nanos]]:
-        answer = yield from self._runner.ask_driver(MeasureCpuWaitsCommand(), NODES_INSPECTED)
+    def _measure_cpu_use(self) -> Script[dict[NodeId, CpuUse]]:
+        answer = yield from self._runner.ask_driver(MeasureCpuUseCommand(), NODES_INSPECTED)
         return dict(answer.observed)

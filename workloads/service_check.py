@@ -409,10 +409,11 @@ class ServiceCheck:
                 return None
             if self._has_timed_out:
                 break
-        starved_nodes = yield from self.patience.list_starved_nodes()
+        if self._has_timed_out:  # A node that answers with an error has had a CPU.
+            starved_nodes = yield from self.patience.list_starved_nodes()
+            failure = replace(failure, patience=PATIENT_TIMEOUT, starved_nodes=starved_nodes)
         yield from self.patience.end()
-        patience = PATIENT_TIMEOUT if self._has_timed_out else 0
-        return replace(failure, patience=patience, starved_nodes=starved_nodes)
+        return failure
 
     def _is_hopeless(self, failure: ServiceFailure) -> bool:
         """Return whether a round fails because of nodes that have exited, so that none can pass."""

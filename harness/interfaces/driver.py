@@ -150,16 +150,23 @@ class RefreshRolesCommand(Struct, frozen=True, gc=False):
     """Tells the live driver to ask for the nodes' roles, and then to answer NODES_INSPECTED."""
 
 
-class MeasureCpuWaitsCommand(Struct, frozen=True, gc=False):
-    """Tells the live driver to measure for how long each node's threads have waited for a CPU.
+class MeasureCpuUseCommand(Struct, frozen=True, gc=False):
+    """Tells the live driver to measure what the nodes have had of the CPUs so far.
 
-    It answers with the "state" observation NODES_INSPECTED, whose field `observed` has the times
-    that it knows, by node.
+    It answers with the "state" observation NODES_INSPECTED, whose field `observed` has the `CpuUse`
+    of each node for which it knows that.
     """
 
 
+class CpuUse(Struct, frozen=True):
+    """For how long the threads of a node have run, and waited for a CPU, in nanoseconds."""
+
+    run_time: Nanos
+    wait_time: Nanos
+
+
 InspectionCommand = (
-    ListFilesCommand | CountMessagesCommand | RefreshRolesCommand | MeasureCpuWaitsCommand
+    ListFilesCommand | CountMessagesCommand | RefreshRolesCommand | MeasureCpuUseCommand
 )
 FileSizes = Mapping[str, int]  # In bytes, by the path in a node's data directory.
 

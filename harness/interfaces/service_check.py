@@ -132,7 +132,7 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
         serves_new_clients: Whether the round then succeeded with new clients.
         serves_other_keys: Whether it succeeded with another key, but through no node with this one.
         patience: For how long a last request was awaited, if that was longer than its timeout.
-        starved_nodes: The nodes that mostly waited for a CPU in the meantime.
+        starved_nodes: The nodes that needed a CPU in the meantime, and hardly got one.
     """
 
     symptom: ServiceSymptom

@@ -56,7 +56,7 @@ from weaklink.harness.interfaces.driver import (
     InterpreterPort,
     InvokeCommand,
     ListFilesCommand,
-    MeasureCpuWaitsCommand,
+    MeasureCpuUseCommand,
     ReadStatesCommand,
     StopCommand,
     WakeCommand,
@@ -359,8 +359,8 @@ class LiveRun:
             observed = await self._cluster.list_files(command.nodes)
         elif isinstance(command, CountMessagesCommand):
             observed = await self._cluster.count_messages()
-        elif isinstance(command, MeasureCpuWaitsCommand):
-            observed = await self._cluster.measure_cpu_waits()
+        elif isinstance(command, MeasureCpuUseCommand):
+            observed = await self._cluster.measure_cpu_use()
         else:
             await self._cluster.refresh_roles()
         self._on_observation(observation("state", NODES_INSPECTED, observed=observed))

@@ -30,14 +30,14 @@ class QueueingServer:
         workers: How many requests it handles at once.
         hangs_at: The number of pending requests at which it stops for good.
         is_down: Returns whether it answers with an error at some time.
-        cpu_wait_share: The share of the time for which its nodes report waiting for a CPU.
+        cpu_shares: The shares of the time for which its nodes run, and wait for a CPU.
     """
 
     service_time: Callable[[Nanos], Nanos] = lambda now: MS
     workers: int = 1
     hangs_at: int | None = None
     is_down: Callable[[Nanos], bool] = lambda now: False
-    cpu_wait_share: float = 0.0
+    cpu_shares: tuple[float, float] = (0, 0)
     _ends: list[Nanos] = field(default_factory=list)
     _values: dict[Any, Any] = field(default_factory=dict)
     _is_hung: bool = False
@@ -88,7 +88,7 @@ def run_against(server: QueueingServer, plan: Any) -> History:
                 if end > deadline:
                     completion = (fail if command.op.f == "read" else info)(command.op, "timeout")
                 heapq.heappush(queue, (min(end, deadline), next(sequence), completion))
-            elif answer := _answer(command, {"n1": server.cpu_wait_share * now}):
+            elif answer := _answer(command, [share * now for share in server.cpu_shares]):
                 heapq.heappush(queue, (now, next(sequence), answer))
         now, _, op = heapq.heappop(queue)
         assert now < 600 * SECOND, "the run does not end"
@@ -101,9 +101,10 @@ def run_against(server: QueueingServer, plan: Any) -> History:
     return History(ops)
 
 
-def _answer(command: Any, cpu_waits: dict[str, float]) -> Op | None:
-    if isinstance(command, driver.MeasureCpuWaitsCommand):
-        return observation("state", driver.NODES_INSPECTED, observed=cpu_waits)
+def _answer(command: Any, cpu_times: list[float]) -> Op | None:
+    if isinstance(command, driver.MeasureCpuUseCommand):
+        uses = {"n1": driver.CpuUse(*cpu_times)}
+        return observation("state", driver.NODES_INSPECTED, observed=uses)
     if isinstance(command, driver.CheckHealthCommand):
         return observation("state", driver.HEALTH_CHECKED, observed={})
     if isinstance(command, driver.CompareReplicasCommand):

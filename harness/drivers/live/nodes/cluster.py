@@ -44,7 +44,7 @@ from weaklink.harness.drivers.live.platforms.placement import Placement, RunSetu
 from weaklink.harness.drivers.live.processes import process_tree
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
-from weaklink.harness.interfaces.driver import FileSizes
+from weaklink.harness.interfaces.driver import CpuUse, FileSizes
 from weaklink.harness.interfaces.node_exits import (
     DiskTrouble,
     ExitRecord,
@@ -268,15 +268,15 @@ class LiveCluster(ABC):
                     packets[node] = await member.host.call(host_files.count_packets, pid)
         return packets
 
-    async def measure_cpu_waits(self) -> dict[NodeId, Nanos]:
-        """Return for how long the threads of each running node have waited for a CPU."""
-        waits = {}
+    async def measure_cpu_use(self) -> dict[NodeId, CpuUse]:
+        """Return for how long the threads of each running node have run, and waited for a CPU."""
+        uses = {}
         for node, member in self._nodes.items():
             if member.process:
                 with suppress(InfrastructureError):
-                    pid = member.process.pid
-                    waits[node] = await member.host.call(process_tree.measure_cpu_wait, pid)
-        return waits
+                    times = await member.host.call(process_tree.measure_cpu_use, member.process.pid)
+                    uses[node] = CpuUse(*times)
+        return uses
 
     async def capture_final_states(self) -> None:
         """Take the states that `collect_final_states` returns, although the run continues."""

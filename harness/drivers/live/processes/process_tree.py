@@ -68,17 +68,19 @@ def list_tree(pid: int) -> list[int]:
     return list(_TreeScanner([(pid, "")]).scan())
 
 
-def measure_cpu_wait(pid: int) -> int:
-    """Return the nanoseconds for which the threads of a tree could have run, but had no CPU.
+def measure_cpu_use(pid: int) -> tuple[int, int]:
+    """Return the nanoseconds for which the threads of a tree have run, and waited for a CPU.
 
-    Only Linux reports that. Elsewhere, the result is 0.
+    Only Linux reports these. Elsewhere, both are 0.
     """
-    total = 0
+    run_time = 0
+    wait_time = 0
     for member in list_tree(pid):
         for thread in _list_threads(member):
             if columns := _read_proc_file(f"/proc/{member}/task/{thread}/schedstat").split():
-                total += int(columns[1])
-    return total
+                run_time += int(columns[0])
+                wait_time += int(columns[1])
+    return run_time, wait_time
 
 
 def stop_trees(roots: Collection[TreeRoot]) -> None:

@@ -41,13 +41,18 @@ def test_backlog_of_the_tests_own_load_is_never_a_failure(time_limit: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("cpu_wait_share", "result"),
-    [(0.1, ("invalid", ["service-stopped"])), (0.9, ("unknown", ["machine-saturated"]))],
+    ("cpu_shares", "result"),
+    [
+        ((0, 0.1), ("invalid", ["service-stopped"])),
+        ((0.4, 5), ("invalid", ["service-stopped"])),
+        ((0.05, 0.9), ("unknown", ["machine-saturated"])),
+    ],
+    ids=["asleep", "spinning", "starved"],
 )
 def test_hang_fails_unless_the_nodes_had_no_cpu(
-    cpu_wait_share: float, result: tuple[str, list[str]]
+    cpu_shares: tuple[float, float], result: tuple[str, list[str]]
 ) -> None:
-    server = QueueingServer(lambda now: 15 * MS, hangs_at=3, cpu_wait_share=cpu_wait_share)
+    server = QueueingServer(lambda now: 15 * MS, hangs_at=3, cpu_shares=cpu_shares)
     assert judge(server, time_limit="10s") == result
 
 
