@@ -107,7 +107,8 @@ def _reject_ambiguous_statuses(key: str, statuses: Iterable[int | str]) -> Itera
         if status in AMBIGUOUS_STATUSES:
             message = (
                 f"gRPC itself may report {status} for a call that took effect; also test the "
-                f"server's text, in a condition like {{status: {status}, contains: not leader}}"
+                f"server's text, in a condition like {{status: {status}, contains: not leader}}. "
+                'If the server sends no text, write equals: ""'
             )
             yield OptionError((key,), message, OptionCode.CONFLICT)
 
