@@ -9,8 +9,7 @@ from collections.abc import Iterator, Sequence
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.clients.request_codes import ERROR_REPLY
-from weaklink.harness.clients.served import CONDITIONAL_OPERATIONS, Outcome
+from weaklink.harness.clients.served import CONDITIONAL_OPERATIONS, ERROR_REPLY, Outcome
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
 

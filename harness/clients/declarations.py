@@ -14,14 +14,13 @@ from weaklink.harness.clients.outcome import (
     IndeterminateError,
     RefusalError,
 )
-from weaklink.harness.clients.request_codes import ERROR_REPLY
 from weaklink.harness.clients.requests import (
     ResponseCondition,
     check_grpc_condition,
     check_statuses,
 )
 from weaklink.harness.clients.response import ServiceResponse
-from weaklink.harness.clients.served import CONDITIONAL_OPERATIONS
+from weaklink.harness.clients.served import CONDITIONAL_OPERATIONS, ERROR_REPLY
 from weaklink.harness.history.op import Op
 
 DECLARATION_KEYS = ("mismatch_if", "unknown_if", "fail_if")

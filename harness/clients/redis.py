@@ -24,7 +24,6 @@ from weaklink.harness.clients.outcome import (
     raise_if_rejected,
 )
 from weaklink.harness.clients.redis_errors import find_rejection_tag
-from weaklink.harness.clients.request_codes import ERROR_REPLY
 from weaklink.harness.clients.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
@@ -34,6 +33,7 @@ from weaklink.harness.clients.request_rendering import (
     render_value,
 )
 from weaklink.harness.clients.response import ServiceResponse
+from weaklink.harness.clients.served import ERROR_REPLY
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
 from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error

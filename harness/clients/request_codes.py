@@ -3,4 +3,3 @@
 # The error code of a success that looks like an error. Only the plan can say which it is.
 SUSPECTED_ERROR = "suspected-error"
 NO_ROWS = "no-rows"  # The error code of a statement that changed or found nothing.
-ERROR_REPLY = "error-reply"  # The error code of an error whose effect nothing states.

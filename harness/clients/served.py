@@ -18,6 +18,7 @@ from weaklink.harness.history.op import CLIENT_DIED, FAIL, INVOKE, OK, Op
 PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 READ_ONLY_TXN = "read-only txn"
 WRITING_TXN = "writing txn"
+ERROR_REPLY = "error-reply"  # The error code of an error whose effect nothing states.
 CONDITIONAL_OPERATIONS = frozenset(("cas", "acquire", "release", "transfer"))
 EMPTY = "empty"  # The error code of a request that found nothing in a queue.
 # A healthy system never rejects these indefinitely, unlike a compare-and-set or a dequeue.

@@ -21,7 +21,6 @@ from weaklink.harness.clients.outcome import (
     IndeterminateError,
     raise_if_rejected,
 )
-from weaklink.harness.clients.request_codes import ERROR_REPLY
 from weaklink.harness.clients.request_rendering import (
     CACHED_TEMPLATES,
     PLACEHOLDER_PATTERN,
@@ -35,6 +34,7 @@ from weaklink.harness.clients.request_rendering import (
     render_text,
 )
 from weaklink.harness.clients.response import ServiceResponse
+from weaklink.harness.clients.served import ERROR_REPLY
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.history.op import Op, info, ok
 from weaklink.harness.interfaces.external_system import ExternalClient, format_client_error

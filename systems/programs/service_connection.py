@@ -23,7 +23,7 @@ from weaklink.harness.clients.outcome import (
     complete_from_exception,
 )
 from weaklink.harness.clients.redis import RedisClientFactory, RedisTemplateClient, had_no_effect
-from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS
+from weaklink.harness.clients.request_codes import NO_ROWS
 from weaklink.harness.clients.request_outcome import (
     HttpDeclarations,
     RequestOutcome,
@@ -34,6 +34,7 @@ from weaklink.harness.clients.request_outcome import (
 from weaklink.harness.clients.request_rendering import render_value
 from weaklink.harness.clients.requests import RequestKind, ResponseCondition, ServiceRequest
 from weaklink.harness.clients.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.clients.served import ERROR_REPLY
 from weaklink.harness.clients.services import CommandResult, RequestTarget
 from weaklink.harness.history.op import FAIL, INFO, OK, invoke
 from weaklink.systems.databases.sql.client import SqlRequestExecutor, SqlStatement

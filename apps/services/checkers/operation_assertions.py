@@ -34,8 +34,8 @@ from weaklink.checker.proof.gaps import Gap
 from weaklink.checker.proof.rules import BaseFindingCode
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.text import pluralize
-from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
-from weaklink.harness.clients.served import classify_outcome
+from weaklink.harness.clients.request_codes import NO_ROWS, SUSPECTED_ERROR
+from weaklink.harness.clients.served import ERROR_REPLY, classify_outcome
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.nemesis.recorded.damaged_nodes import DamagedNodes

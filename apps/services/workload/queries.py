@@ -43,7 +43,7 @@ from weaklink.harness.clients.outcome import (
     describe_failure,
 )
 from weaklink.harness.clients.redis import SCAN_COMMANDS
-from weaklink.harness.clients.request_codes import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
+from weaklink.harness.clients.request_codes import NO_ROWS, SUSPECTED_ERROR
 from weaklink.harness.clients.request_rendering import render_text, render_value
 from weaklink.harness.clients.requests import RequestKind, ServiceRequest
 from weaklink.harness.clients.response import (
@@ -52,6 +52,7 @@ from weaklink.harness.clients.response import (
     ServiceResponse,
     classify_response,
 )
+from weaklink.harness.clients.served import ERROR_REPLY
 from weaklink.harness.clients.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.external_system import format_client_error
