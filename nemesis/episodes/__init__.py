@@ -10,6 +10,7 @@ over in each visit.
 - `observer` learns from the clients' results when to continue, and `effects` from the files.
 - `node_choice` stands in for the roles of a system that reports none.
 - `load` decides which clients send requests meanwhile, and `no_fault` is the entry `none`.
+- `capacity` chooses a load that the system can carry.
 - `schedules` runs the faults that have schedules.
 - `standard` has the episodes that `nemesis: standard` stands for.
 
