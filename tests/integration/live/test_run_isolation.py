@@ -231,7 +231,10 @@ def test_shared_memory_that_existed_before_the_run_is_kept() -> None:
         user_file.unlink(missing_ok=True)
 
 
-def test_plan_files_cannot_replace_a_file_outside_the_node_directory() -> None:
+@pytest.mark.parametrize(("environment", "link"), [({"DATA": "{data}"}, "conf"), ({}, "data/conf")])
+def test_plan_files_cannot_replace_a_file_outside_the_node_directory(
+    environment: dict[str, str], link: str
+) -> None:
     Path("mine.conf").write_text("mine")
     write_plan(service={"files": {"../../../../mine.conf": "x"}})
     assert run_plan("live").returncode == EXIT_USAGE
@@ -239,11 +242,11 @@ def test_plan_files_cannot_replace_a_file_outside_the_node_directory() -> None:
     # Validation cannot see a link that the node or an earlier incarnation has made.
     write_plan(
         f"os.rename('conf', 'old'); os.symlink({str(Path.cwd())!r}, 'conf')",
-        {"files": {"conf/mine.conf": "x"}},
+        {"files": {"conf/mine.conf": "x"}, "environment": environment},
         nemesis=[{"fault": "kill", "at": "100ms", "duration": "100ms"}],
     )
     assert run_plan("live").returncode != EXIT_OK
-    assert Path("results/latest/api1/conf").is_symlink()
+    assert Path("results/latest/api1", link).is_symlink()
     assert Path("mine.conf").read_text() == "mine"
 
 
