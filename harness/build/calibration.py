@@ -6,8 +6,6 @@ as it is, and so does one that an earlier run has saved under `calibration`.
 
 from __future__ import annotations
 
-from math import ceil
-
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.build.plan_builder import BuiltPlan
@@ -23,7 +21,7 @@ from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.service_check import ServiceReport
 from weaklink.harness.plan.schema import UNLIMITED_RATE
-from weaklink.nemesis.episodes.capacity import Volley, choose_load, list_volley_sizes
+from weaklink.nemesis.episodes.capacity import Volley, choose_load, list_volley_sizes, raise_timeout
 from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.recorded.episodes import Load
 from weaklink.workloads.patience import TIMEOUT_FACTOR
@@ -34,7 +32,6 @@ VOLLEY_ATTEMPTS = 2  # The first may meet cold code, new connections or a hiccup
 MEASURING_TIMEOUTS = 3
 MAX_RETRY_TIME = 5 * SECOND  # Later, no volley is repeated, so that a calibration takes under 10 s.
 _SENDING_TIME = 100 * MS  # A workload that has nothing more to send by then sends a smaller volley.
-_TIMEOUT_STEP = 100 * MS
 
 
 class Calibrator:
@@ -104,7 +101,7 @@ class Calibrator:
         timeout = given.timeout
         if self._fits_timeout:
             needed = max(TIMEOUT_FACTOR * latency, self._check.patience.min_timeout)
-            timeout = max(timeout, ceil(needed / _TIMEOUT_STEP) * _TIMEOUT_STEP)
+            timeout = raise_timeout(timeout, needed)
         volleys = (yield from self._send_volleys(timeout)) if self._sends_volleys else []
         default = Load(given.clients, given.rate, timeout)
         fitted = choose_load(default, latency, volleys, self._node_count)

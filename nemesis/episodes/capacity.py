@@ -21,7 +21,7 @@ MIN_LIMITING_TIME = 250 * MS
 QUEUEING_FACTOR = 2  # A volley that takes this many times a single request has had to queue.
 # At the default rate, even a server without threads works off a quicker request in time.
 MIN_LIMITING_LATENCY = 25 * MS
-_TIMEOUT_STEP = 100 * MS
+_TIMEOUT_STEP = 100 * MS  # A timeout is printed and saved, so it should be a round number.
 
 
 class Volley(Struct, frozen=True):
@@ -80,9 +80,13 @@ def choose_load(default: Load, latency: Nanos, volleys: Sequence[Volley], node_c
     clients = min(default.clients, max(carried, fewest))
     timeout = default.timeout
     if capacity and clients > carried:
-        needed = TIMEOUT_MARGIN * clients * SECOND / capacity
-        timeout = max(timeout, ceil(needed / _TIMEOUT_STEP) * _TIMEOUT_STEP)
+        timeout = raise_timeout(timeout, TIMEOUT_MARGIN * clients * SECOND / capacity)
     return Load(clients, rate, timeout)
+
+
+def raise_timeout(timeout: Nanos, needed: float) -> Nanos:
+    """Return `timeout`, or the `needed` time rounded up if that is longer."""
+    return max(timeout, ceil(needed / _TIMEOUT_STEP) * _TIMEOUT_STEP)
 
 
 def _estimate_capacity(latency: Nanos, volleys: Sequence[Volley]) -> float | None:
