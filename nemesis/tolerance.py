@@ -40,7 +40,7 @@ DURABILITY_FAULTS = list_fault_names(
         and (fault.name in RESTARTS_WITH_DATA or HostNeed.FUSE in fault.needs)
     )
 )
-NOT_DURABLE = "The system promises no durability."
+NOT_DURABLE = "The system is not durable."
 
 
 class FaultLimit(Struct, frozen=True, kw_only=True):

@@ -391,7 +391,9 @@ class ServiceCheck:
         else:
             diagnosed = yield from self._diagnose(failure, run, keys, turn)
             failure = replace(
-                diagnosed, patience=failure.patience, starved_nodes=failure.starved_nodes
+                diagnosed,
+                extended_timeout=failure.extended_timeout,
+                starved_nodes=failure.starved_nodes,
             )
         self._report.failure = failure
 
@@ -411,7 +413,9 @@ class ServiceCheck:
                 break
         if self._has_timed_out:  # A node that answers with an error has had a CPU.
             starved_nodes = yield from self.patience.list_starved_nodes()
-            failure = replace(failure, patience=PATIENT_TIMEOUT, starved_nodes=starved_nodes)
+            failure = replace(
+                failure, extended_timeout=PATIENT_TIMEOUT, starved_nodes=starved_nodes
+            )
         yield from self.patience.end()
         return failure
 

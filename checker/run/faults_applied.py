@@ -34,7 +34,7 @@ _UNSYNCED_REMEDY = (
     "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
 )
 _NO_FILES_REMEDY = (
-    "If the system stores its files elsewhere, give it `{data}`. If it promises no durability, "
+    "If the system stores its files elsewhere, give it `{data}`. If it is not durable, "
     "test it with `nemesis: standard`, and `durable: false` under `system`."
 )
 _BYPASS_REMEDY = (

@@ -560,8 +560,9 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
         return (
             f"{subject} was still refused at {time} ({response}), so fewer nodes serve than before"
         )
-    if failure.patience:
-        response += f", and no answer within {format_duration(failure.patience)} without other load"
+    if failure.extended_timeout:
+        waited = format_duration(failure.extended_timeout)
+        response += f", and no answer within {waited} without other load"
     return f"{subject} still failed at {time} ({response})"
 
 

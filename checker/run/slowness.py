@@ -35,7 +35,7 @@ def explain_slowness(
             f"{message}; the machine was saturated: {nodes} mostly waited for a CPU",
             time_ns=request.start,
         )
-    if not failure.patience:
+    if not failure.extended_timeout:
         return None
     served_times = sorted(each.end for each in ledger.requests if each.is_served)
     abandoned = _list_abandoned(ledger, request)
@@ -43,7 +43,7 @@ def explain_slowness(
     if not (abandoned and throughput):
         return None
     drained_at = abandoned[0].start + DRAIN_MARGIN * len(abandoned) * SECOND / throughput
-    if drained_at <= request.end + failure.patience:
+    if drained_at <= request.end + failure.extended_timeout:
         return None
     return FindingCode.CLUSTER_OVERLOADED.finding(
         f"{message}; it may still have been working on {len(abandoned):,} requests that had "

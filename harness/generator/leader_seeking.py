@@ -28,7 +28,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.interfaces.service_check import ServiceReport
 
-# A node that refuses gets about one in so many of its own requests. They find a second leader.
+# A node that refuses still gets about 1 / PROBE_SPACING of its share, to find a second leader.
 PROBE_SPACING = 4
 # A node may have failed once a request has been pending for this many of its latencies. The other
 # nodes then get all their requests, so that a failover shows long before the clients' timeout.

@@ -131,7 +131,7 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
         is_intermittent: Whether rounds kept alternating between success and failure.
         serves_new_clients: Whether the round then succeeded with new clients.
         serves_other_keys: Whether it succeeded with another key, but through no node with this one.
-        patience: For how long a last request was awaited, if that was longer than its timeout.
+        extended_timeout: The longer timeout of a last request that also got no answer, or 0.
         starved_nodes: The nodes that needed a CPU in the meantime, and hardly got one.
     """
 
@@ -146,7 +146,7 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
     serves_new_clients: bool = False
     serves_other_keys: bool = False
     error: str = ""
-    patience: Nanos = 0
+    extended_timeout: Nanos = 0
     starved_nodes: tuple[NodeId, ...] = ()
 
 

@@ -54,7 +54,7 @@ NO_FAULT = "none"  # The entry with which an episode only runs the clients.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 DEFAULT_NODES = 3
 DEFAULT_CONCURRENCY = 10
-# Episodes need so many clients that some are still free to ask a faulty node, while others wait.
+# Episodes need enough clients that some are still free to ask a faulty node, while others wait.
 EPISODE_CLIENTS_PER_NODE = 20
 MAX_EPISODE_CLIENTS = 60
 # Each copy of a client program is a process, and may be a whole JVM.
@@ -751,7 +751,7 @@ class Plan(PlanDocument):
 
     @property
     def sets_timeout(self) -> bool:
-        """Whether the plan gives the system's operations a `timeout` of its own."""
+        """Whether the plan sets the `timeout` of the system's operations."""
         services = self.system.options.get("services")
         parts = [self.system.options, *(services.values() if isinstance(services, Mapping) else ())]
         return any(isinstance(part, Mapping) and "timeout" in part for part in parts)

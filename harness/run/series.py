@@ -90,7 +90,7 @@ def _keep_episodes(plan: Plan, names: Collection[str]) -> Plan:
 def plan_one_cluster(plan: Plan, system: System) -> Plan:
     """Return a plan with the first visits of `plan` that can share a cluster, often all of them.
 
-    A final visit gets a cluster of its own, so that the earlier ones can repeat until the time
+    A final visit gets a separate cluster, so that the earlier ones can repeat until the time
     limit, and end with reads through every node.
     """
     visits = list_visits(plan, system)

@@ -81,7 +81,7 @@ def find_removed_nodes(history: History) -> dict[NodeId, Nanos]:
 
 
 def find_stopped_nodes(history: History) -> set[NodeId]:
-    """Return the nodes that were killed for good, because the system promises no durability."""
+    """Return the nodes that were killed for good, because the system is not durable."""
     kills = [event for event in nemesis_events(history) if event.stays_down]
     return {node for kill in kills if kill.state == "installed" for node in kill.nodes}
 

@@ -1,4 +1,4 @@
-"""Restrict the faults of a system that promises no durability, whose nodes cannot return."""
+"""Restrict the faults of a system that is not durable, whose nodes cannot return."""
 
 from __future__ import annotations
 

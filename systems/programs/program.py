@@ -951,7 +951,7 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     """Return the script that `command` runs if that file does not exist, or else "".
 
     `files` names the files that the plan writes to each node's directory, which count as existing.
-    An argument after an unknown option may be its value, so the program must judge that itself.
+    An argument after an unknown option may be its value, so the program must check that itself.
 
     >>> _find_missing_script(["python3", "-u", "no/such.py"], ())
     'no/such.py'

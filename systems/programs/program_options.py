@@ -243,7 +243,7 @@ class ProgramOptions(Options):
         certificate: A PEM file on this machine, with the certificate that an `https://` node must
             present to be ready, or with its authority. By default, any certificate is accepted.
         restart: With `always`, a node that exits is restarted. Otherwise an exit is an error.
-        durable: With `false`, the program promises nothing about a node that restarts, as if it
+        durable: With `false`, the program guarantees nothing for a node that restarts, as if it
             keeps its state in memory. Nodes may then crash, but do not return.
         run_as_non_root: If Weaklink runs as root, make the program see the user `nobody`.
         timeout: The time limit of one operation.

@@ -33,7 +33,7 @@ Dependencies = str | list[str] | dict[str, Any] | None
 
 
 class ProgramService(ProgramOptions):
-    """A service that a command starts. It has ports only if it is told them, or states them.
+    """A service that a command starts. It has ports only if it is given them, or states them.
 
     Attributes:
         replicas: The number of nodes. They are named after the service: api1, api2.

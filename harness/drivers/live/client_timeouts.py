@@ -7,7 +7,7 @@ from collections import deque
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import OK, Op
 
-GROWING_READ = "elements"  # It returns a whole set, so it takes longer as the run goes on.
+GROWING_READ = "elements"  # It returns a whole set, so it takes longer as the set grows.
 RECENT_READS = 5  # The quickest of these was hardly held up by a fault.
 GROWTH_FACTOR = 2  # A set cannot double between two reads, once it is large.
 

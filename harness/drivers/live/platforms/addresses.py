@@ -225,7 +225,7 @@ class ExternalNetwork:
                 if owner != node:
                     raise InfrastructureError(
                         f"{owner} and {node} both need port {port}, but share an address. Each "
-                        "needs a network namespace (see `weaklink doctor`) or a host of its own",
+                        "needs a network namespace (see `weaklink doctor`) or a separate host",
                         code=ErrorCode.PORT_IN_USE,
                         node=node,
                         port=port,

@@ -35,7 +35,7 @@ def install_hostnames(addresses: Mapping[str, str]) -> None:
     """Cover /etc/hosts for this thread and its children, so that each name has its address.
 
     Raises:
-        InfrastructureError: If the thread has no mounts of its own.
+        InfrastructureError: If the thread has no private mounts.
     """
     if not unshare.has_private_mounts():
         raise InfrastructureError(

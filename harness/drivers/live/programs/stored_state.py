@@ -34,7 +34,7 @@ _OTHER_ENTRIES = (
     "command",
     "node.log",
 )
-_NOT_DURABLE_HINT = "If the system promises no durability, set `durable: false` under `system`"
+_NOT_DURABLE_HINT = "If the system is not meant to be durable, set `durable: false` under `system`"
 
 
 async def has_data(member: ClusterMember) -> bool:
