@@ -25,7 +25,7 @@ from weaklink.nemesis.episodes.capacity import Volley, choose_load, list_volley_
 from weaklink.nemesis.episodes.load import ClientLoad
 from weaklink.nemesis.recorded.episodes import Load
 from weaklink.workloads.patience import TIMEOUT_FACTOR
-from weaklink.workloads.service_check import ServiceCheck
+from weaklink.workloads.service_rounds import RoundSender
 
 VOLLEY_ATTEMPTS = 2  # The first may meet cold code, new connections or a hiccup of the machine.
 # A volley that is too large is still answered in this many timeouts, so it leaves no backlog.
@@ -40,8 +40,8 @@ class Calibrator:
     Args:
         built: The plan and its components. Its system is an external one.
         runner: The script runner of the service check.
-        check: The service check, whose baseline has measured the latency of the idle system.
-        report: Its report, which knows the refusals.
+        sender: That of the service check, which has measured the latency of the idle system.
+        report: The report of that check, which knows the refusals.
         gate: The gate of the workload.
         load: Decides which clients send requests.
 
@@ -53,7 +53,7 @@ class Calibrator:
         self,
         built: BuiltPlan,
         runner: ScriptRunner,
-        check: ServiceCheck,
+        sender: RoundSender,
         report: ServiceReport,
         gate: WorkloadGate,
         load: ClientLoad,
@@ -63,7 +63,7 @@ class Calibrator:
         saved = plan.calibration
         self.chosen: Load | None = None
         self._runner = runner
-        self._check = check
+        self._sender = sender
         self._report = report
         self._gate = gate
         self._load = load
@@ -97,10 +97,10 @@ class Calibrator:
         self.chosen = given
         if not (self._fits_clients or self._fits_rate or self._fits_timeout):
             return
-        latency = self._check.patience.slowest_latency
+        latency = self._sender.patience.slowest_latency
         timeout = given.timeout
         if self._fits_timeout:
-            needed = max(TIMEOUT_FACTOR * latency, self._check.patience.min_timeout)
+            needed = max(TIMEOUT_FACTOR * latency, self._sender.patience.min_timeout)
             timeout = raise_timeout(timeout, needed)
         volleys = (yield from self._send_volleys(timeout)) if self._sends_volleys else []
         default = Load(given.clients, given.rate, timeout)
@@ -124,16 +124,16 @@ class Calibrator:
                 self._unanswered += 1
 
     def _apply(self, load: Load) -> Script[None]:
-        self._check.client_count = load.clients
+        self._sender.client_count = load.clients
         self._load.use_clients(load.clients)
         if load.rate and load.rate < self._default_rate:
             self._load.slow_down(self._default_rate, load.rate)
-        yield from self._check.patience.extend_timeouts(load.timeout)
+        yield from self._sender.patience.extend_timeouts(load.timeout)
 
     def _send_volleys(self, timeout: Nanos) -> Script[list[Volley]]:
         """Send ever larger volleys, until one would have made a client give up."""
         began = self._runner.now
-        yield from self._check.patience.begin(MEASURING_TIMEOUTS * timeout)
+        yield from self._sender.patience.begin(MEASURING_TIMEOUTS * timeout)
         self._gate.is_open = True
         volleys = []
         for size in list_volley_sizes(self._node_count, self._given.clients):

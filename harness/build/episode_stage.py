@@ -121,7 +121,7 @@ class EpisodeStage:
         self._calibrator: Calibrator | None = None
         if calibrates and recovery.check:
             self._calibrator = Calibrator(
-                built, runner, recovery.check, recovery.report, self._gate, load
+                built, runner, recovery.check.sender, recovery.report, self._gate, load
             )
         short_wait = built.plan.short_waits.failover
         self._pacer = EpisodePacer(
@@ -332,7 +332,7 @@ class EpisodeStage:
             yield record_event(STAGE_F, RunStage.SERVICE_CHECK.value)
             yield check.wind_down()
             self._gate.is_listening = False
-            check.exempt_nodes = watcher.find_exempt_nodes()
+            check.sender.exempt_nodes = watcher.find_exempt_nodes()
             check.lost_nodes = watcher.lost_nodes
             yield from check.await_recovery(watcher.starting_nodes, is_brief=True)
             last_failure = check.last_failure

@@ -59,12 +59,8 @@ from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES
 from weaklink.nemesis.schedule.package import compose_packages
 from weaklink.systems import STATE_MACHINE_SYSTEMS
-from weaklink.workloads.service_check import (
-    RETRY_DELAY,
-    ServiceCheck,
-    ServiceCheckSettings,
-    await_health,
-)
+from weaklink.workloads.service_check import ServiceCheck, await_health
+from weaklink.workloads.service_rounds import RETRY_DELAY, ServiceCheckSettings
 from weaklink.workloads.watcher import WorkloadWatcher
 
 ROUNDS = 10  # How often the service check must pass in a row.
@@ -246,7 +242,7 @@ class GeneratorBuilder:
         exempt_nodes = self._watcher.find_exempt_nodes()
         needs_service_check = not (report.failure or self._has_failed_visit)
         if check and needs_service_check:
-            check.exempt_nodes = exempt_nodes
+            check.sender.exempt_nodes = exempt_nodes
             check.lost_nodes = self._watcher.lost_nodes
             yield self._mark(RunStage.SERVICE_CHECK)
             yield check.wind_down()

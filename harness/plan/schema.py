@@ -320,6 +320,15 @@ class Thresholds(Options, kw_only=False):
 NO_THRESHOLDS = Thresholds(0, 0, 0, all_faults_applied=False)
 
 
+MIN_SHORT_WAIT = 2 * SECOND  # It outlasts most elections, and two timeouts of a default client.
+SHORT_WAIT_FACTOR = 2  # A short wait is this multiple of the slowest success in the test so far.
+
+
+def choose_short_wait(slowest_success: Nanos) -> Nanos:
+    """Return how long to wait for something that the system has already failed to do once."""
+    return max(MIN_SHORT_WAIT, SHORT_WAIT_FACTOR * slowest_success)
+
+
 class ShortWaits(Options):
     """The waits of a test that has failed already, and so cannot pass however long it waits.
 

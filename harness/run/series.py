@@ -22,7 +22,7 @@ from weaklink.harness.build.plan_builder import BuiltPlan
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
 from weaklink.harness.interfaces.service_check import ServiceSymptom, Wait
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import Calibration, Plan, ShortWaits
+from weaklink.harness.plan.schema import Calibration, Plan, ShortWaits, choose_short_wait
 from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.run_result import RunResult
 from weaklink.nemesis.episodes.visits import (
@@ -34,8 +34,6 @@ from weaklink.nemesis.episodes.visits import (
 )
 from weaklink.nemesis.recorded.episodes import EpisodeEnd, Load, ReplicaOutcome
 
-MIN_SHORT_WAIT = 2 * SECOND  # It outlasts most elections, and two timeouts of a default client.
-SHORT_WAIT_FACTOR = 2  # A short wait is this multiple of the slowest success in the test so far.
 # Later clusters need not repeat their visits, but one brief visit could not meet the thresholds.
 LATER_TIME_LIMIT = 3 * SECOND
 
@@ -195,7 +193,7 @@ def _choose_short_wait(wait: Wait, table: EpisodeTable) -> Nanos:
     promise = Promise.FAILOVER if wait is Wait.FAILOVER else Promise.RECOVERY
     times = [row.cells[promise].time_ns or 0 for row in table.rows if promise in row.cells]
     slowest = max(times, default=0) // MS * MS
-    return max(MIN_SHORT_WAIT, SHORT_WAIT_FACTOR * slowest)
+    return choose_short_wait(slowest)
 
 
 def choose_main_run(results: Sequence[RunResult]) -> RunResult:

@@ -17,7 +17,7 @@ from weaklink.harness.interfaces.service_check import (
     START_TIMEOUT,
 )
 from weaklink.harness.interfaces.system import System
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import Plan, choose_short_wait
 from weaklink.nemesis.episodes.load import ALL_BUT_ONE, ClientLoad
 from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.episodes.waits import Waits
@@ -25,7 +25,6 @@ from weaklink.nemesis.recorded.episodes import FailoverOutcome
 
 # A system without failover serves at once during a fault, or not at all.
 NO_FAILOVER_TIMEOUT = SECOND
-MIN_SHORT_WAIT = 2 * SECOND  # Once a failover has been missed. It still outlasts most elections.
 MIN_OUTAGE = 150 * MS  # Hardly a failure detector is quicker, so a shorter gap shows no failover.
 
 
@@ -84,7 +83,7 @@ class Outages:
 
     @property
     def _short_wait(self) -> Nanos:
-        return max(MIN_SHORT_WAIT, 2 * self.longest_failover)
+        return choose_short_wait(self.longest_failover)
 
     def expects_failover(self, nodes_out: set[NodeId]) -> bool:
         """Return whether the system must serve without `nodes_out`."""
