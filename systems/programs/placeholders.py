@@ -26,6 +26,7 @@ from weaklink.systems.programs.node_lists import (
 PlaceholderValues = Mapping[str, Any]
 
 OTHER_NODES = "default"  # The key in `per_node` for the nodes that it does not name.
+NAME_PLACEHOLDER = re.compile(r"\{(node|number|index)\}")  # These differ between all nodes.
 REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")
 # A plan may use these common words for its own placeholders, which then take precedence.
 REDEFINABLE_NAMES = frozenset(("index", "cwd"))
@@ -70,7 +71,7 @@ class NodePlaceholders:
         self._lists = lists
         self._cwd = cwd
         self._runs_in_data_directory = runs_in_data_directory
-        self._peer_format = peer_format
+        self.peer_format = peer_format
         self._separator = separator
         self.by_node: dict[NodeId, PlaceholderValues] = {}
         self.public_by_node: dict[NodeId, PlaceholderValues] = {}
@@ -204,7 +205,7 @@ class NodePlaceholders:
         return self._node_by_address.get(address.replace("localhost", "127.0.0.1"), name)
 
     def _format_peer(self, node: NodeAddress) -> str:
-        return render_text(self._peer_format, self.describe_peer(node))
+        return render_text(self.peer_format, self.describe_peer(node))
 
     def describe_peer(self, node: NodeAddress) -> PlaceholderValues:
         """Return the placeholders with which a node is written in a list."""

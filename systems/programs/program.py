@@ -26,16 +26,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.json_path import parse_body, select_path
-from weaklink.harness.base.options import (
-    OptionCode,
-    OptionError,
-    OptionErrors,
-    OptionPath,
-    Options,
-    collect_errors,
-    dump_options,
-    raise_errors,
-)
+from weaklink.harness.base.options import OptionCode, OptionError, collect_errors, raise_errors
 from weaklink.harness.clients.http import render_request
 from weaklink.harness.clients.http_transport import NodeHttpConnection, verify_certificate
 from weaklink.harness.clients.kafka import KAFKA_LIBRARY
@@ -43,10 +34,9 @@ from weaklink.harness.clients.request_rendering import (
     check_placeholders,
     format_text,
     node_placeholders,
-    pair_with_paths,
     render_text,
 )
-from weaklink.harness.clients.requests import CommandArgv, GrpcRequest, HttpRequest
+from weaklink.harness.clients.requests import CommandArgv, HttpRequest
 from weaklink.harness.drivers.live.platforms.capability_probe import (
     is_installed,
     python_path_variables,
@@ -78,7 +68,6 @@ from weaklink.harness.interfaces.external_system import (
     ObservationCallback,
 )
 from weaklink.harness.interfaces.node_address import NodeAddress, NodeAddresses
-from weaklink.harness.interfaces.system import check_node
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.nemesis.actions import ADD_NODE, MAINTENANCE, REMOVE_NODE, TRANSFER, Role
 from weaklink.nemesis.tolerance import (
@@ -112,7 +101,7 @@ from weaklink.systems.programs.fixed_addresses import (
 )
 from weaklink.systems.programs.node_lists import MEMBERS, PEERS
 from weaklink.systems.programs.placeholders import (
-    OTHER_NODES,
+    NAME_PLACEHOLDER,
     NodePlaceholders,
     PlaceholderValues,
     list_port_placeholders,
@@ -127,12 +116,17 @@ from weaklink.systems.programs.program_options import (
     ProgramOptions,
     RoleOptions,
 )
+from weaklink.systems.programs.program_validation import (
+    check_node_references,
+    check_shared_files,
+    check_standalone,
+    check_templates,
+)
 from weaklink.systems.programs.python_detection import starts_python
 
 _SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar")
 # These tell a node the port on which it must listen.
 _PORT_PLACEHOLDER = re.compile(r"\{(client|n\d+)\}")
-_NAME_PLACEHOLDER = re.compile(r"\{(node|number|index)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
 _FIRST_PORT = 7000
 # Starting a process costs much more than an HTTP request.
@@ -203,10 +197,9 @@ class ProgramSystem(ExternalSystem):
         is_worker = not listens and service_placeholders is not None
         ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
         ports = dict(fixed_ports or ports)
-        self._peer_format = "{node}" if is_worker else options.peer_format
         self._placeholders = NodePlaceholders(
             self.nodes,
-            self._peer_format,
+            "{node}" if is_worker else options.peer_format,
             options.peer_separator,
             options.bootstrap_node,
             options.per_node,
@@ -219,7 +212,9 @@ class ProgramSystem(ExternalSystem):
             options, self.nodes, self._placeholders, self._send_step, lambda: self.cluster_values
         )
         self._grpc = ProgramGrpc(options, self._operations.locate_steps(), self._client_headers)
-        errors += [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
+        errors += check_templates(options, self.nodes, ports, self._placeholders, self._operations)
+        errors += check_node_references(options, self.nodes)
+        errors += check_shared_files(options, self.nodes, self._placeholders)
         errors += self._grpc.find_errors()
         with collect_errors(errors):
             self._placeholders.hostnames = self._name_hosts()
@@ -227,7 +222,7 @@ class ProgramSystem(ExternalSystem):
             message = 'applies only to a server with `url: "https://{address}:{client}"`'
             errors.append(OptionError(("certificate",), message, OptionCode.CONFLICT))
         if service_placeholders is None:
-            errors += _check_standalone(options, listens=listens)
+            errors += check_standalone(options, listens=listens)
         raise_errors(errors)
 
         self._client_factory = (
@@ -296,7 +291,7 @@ class ProgramSystem(ExternalSystem):
             is_durable=options.durable,
             reads_anywhere=True,
             supports_relays=True,  # Nodes learn their peers' addresses from the command.
-            supports_peer_aliases=all(map(_NAME_PLACEHOLDER.search, formats)),
+            supports_peer_aliases=all(map(NAME_PLACEHOLDER.search, formats)),
             has_terms=True,
             isolation_level=self._sql.isolation_level if self._sql else "",
             # grpcio has its own threads and sockets.
@@ -371,118 +366,6 @@ class ProgramSystem(ExternalSystem):
             timeout=options.timeout,
             slow_start=bool(client and client.command),
         )
-
-    def _check_placeholders(self, ports: Mapping[str, int]) -> Iterator[OptionError]:
-        """Yield an error for each placeholder in the options that is unknown where it is used.
-
-        The names in `ports`, a node's ports, count as known placeholders.
-        """
-        options = self._options
-        example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
-        address_names = list(node_placeholders(example))
-        peer_names = self._placeholders.describe_peer(example)
-        yield from check_placeholders(("peer_format",), self._peer_format, peer_names)
-        for name, entry in options.lists.items():
-            if entry.of in (MEMBERS, PEERS):  # `ServicesSystem` checks the lists of services.
-                yield from check_placeholders(("lists", name, "format"), entry.format, peer_names)
-        yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
-        if ports:
-            yield from check_placeholders(("url",), options.url, address_names)
-        if options.client:
-            yield from (
-                OptionErrors(options.client.check_placeholders(self._operations.shared_names))
-                .with_path_prefix("client")
-                .errors
-            )
-        if options.client and options.client.sql:
-            for error in check_placeholders((), options.client.sql.url, address_names):
-                message = f"{error.message}. To send all clients to n1, add `node: n1`"
-                yield OptionError(("client", "sql", "url"), message, error.code)
-
-        known_names = self._placeholders.list_names(example)
-        yield from self._check_own_placeholders(known_names)
-        yield from self._operations.find_errors(known_names, self.nodes)
-        known_names += self._operations.captured_names
-        if options.membership:
-            for key in ("command", "extra_args"):
-                arguments = getattr(options.membership, key)
-                yield from check_placeholders(("membership", key), arguments, known_names)
-        yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known_names)
-        fields = self._healthcheck.message
-        yield from check_placeholders(("healthcheck", "message"), fields, known_names)
-        for i, arg in enumerate(self._healthcheck.command):
-            yield from check_placeholders(("healthcheck", "command", i), str(arg), known_names)
-        launch_keys = ("command", "bootstrap_command", "init", "files", "environment")
-        for key in (*launch_keys, "role", "dump", "certificate"):
-            value = getattr(options, key)
-            data = dump_options(value) if isinstance(value, Options) else value
-            yield from check_placeholders((key,), data, known_names)
-        yield from check_placeholders(("backup",), options.backup, [*known_names, "backup"])
-        yield from check_placeholders(("restore",), options.restore, [*known_names, "backup"])
-
-    def _check_own_placeholders(self, placeholder_names: Sequence[str]) -> Iterator[OptionError]:
-        """Yield an error unless `per_node` and `lists` have new names, and cover every node."""
-        for key in ("per_node", "lists"):
-            for name in getattr(self._options, key):
-                if placeholder_names.count(name) > 1:
-                    message = f"{{{name}}} is a placeholder already: choose another name"
-                    yield OptionError((key, name), message, OptionCode.CONFLICT)
-        for name, values in self._options.per_node.items():
-            path = ("per_node", name)
-            for node in values:
-                yield from check_node((*path, node), node, [*self.nodes, OTHER_NODES])
-            missing = [node for node in self.nodes if node not in values]
-            if missing and OTHER_NODES not in values:
-                message = f"{missing[0]} has no value: add one, or a `{OTHER_NODES}`"
-                yield OptionError(path, message, OptionCode.MISSING_KEY)
-
-    def _check_nodes(self) -> Iterator[OptionError]:
-        """Yield an error for each option that names a node that does not exist."""
-        options = self._options
-        client = self._options.client
-        node_references: dict[OptionPath, str] = {
-            ("bootstrap_node",): options.bootstrap_node,
-            ("client", "sql", "node"): client.sql.node if client and client.sql else "",
-        }
-        sql_path = ("client", "sql", "node")
-        if node_references[sql_path] == LEADER:
-            del node_references[sql_path]
-            if not (options.role and LEADER in options.role.roles):
-                message = "`leader` needs the program's `role`, with a leader among its `names`"
-                yield OptionError(sql_path, message, OptionCode.CONFLICT)
-        requests: list[tuple[OptionPath, object]] = []
-        if client and client.http:
-            for f, http in client.http.items():
-                requests += pair_with_paths(("client", "http", f), http)
-        if client and client.grpc:
-            for f, calls in client.grpc.items():
-                requests += pair_with_paths(("client", "grpc", f), calls)
-        node_references |= {
-            (*path, "node"): request.node
-            for path, request in requests
-            if isinstance(request, HttpRequest | GrpcRequest)
-        }
-
-        for path, node in node_references.items():
-            if node:
-                yield from check_node(path, node, self.nodes)
-
-    def _check_files(self) -> Iterator[OptionError]:
-        """Yield an error for each file with which the nodes would overwrite each other's."""
-        if not self._cwd or len(self.nodes) == 1:
-            return
-        example = NodeAddress(self.nodes[0], "", dict.fromkeys(self._options.ports, 0))
-        shared = {*self._placeholders.service_placeholders, "members", "each_member", "cwd"}
-        shared |= {name for name, entry in self._options.lists.items() if entry.of != PEERS}
-        for placeholder, values in self._options.per_node.items():
-            if values.keys() == {OTHER_NODES}:
-                shared.add(placeholder)
-        per_node = [f"{{{name}}}" for name in set(self._placeholders.list_names(example)) - shared]
-        for name, text in self._files.items():
-            differs = any(placeholder in text for placeholder in per_node)
-            if differs and not _NAME_PLACEHOLDER.search(name):
-                message = "the nodes share `cwd`, but this file differs; put {node} in its name"
-                yield OptionError(("files", name), message, OptionCode.CONFLICT)
 
     def find_file_errors(self) -> Iterator[OptionError]:
         """Yield the errors in the program's `protos`, and in the calls that do not fit them."""
@@ -924,27 +807,6 @@ class ProgramSystem(ExternalSystem):
         response.raise_for_status()
         body, _ = parse_body(response.text, response.headers.get("content-type", ""))
         return "" if body is None else body
-
-
-def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
-    """Yield the option errors of a program that is tested alone, without other services.
-
-    Such a program needs a `client` option, and must be told which port to listen on. `listens` says
-    whether the program's command, files or environment contain a port placeholder.
-    """
-    if options.client is None:
-        message = "required, but missing; it describes the requests of the workload's operations"
-        yield OptionError(("client",), message, OptionCode.MISSING_KEY)
-    if not listens:
-        message = (
-            "the nodes do not know which port to listen on: put {client} where the program takes "
-            "its port, or state its own ports, as in `ports: {client: [7001, 7002, 7003]}`"
-        )
-        yield OptionError(("command",), message, OptionCode.MISSING_PORT_PLACEHOLDER)
-    for name, entry in options.lists.items():
-        if entry.of not in (MEMBERS, PEERS):
-            message = f"expected {MEMBERS} or {PEERS}, because the plan has no services"
-            yield OptionError(("lists", name, "of"), message, OptionCode.UNKNOWN_NAME)
 
 
 def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
