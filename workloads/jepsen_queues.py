@@ -6,11 +6,13 @@ On a system without queues, each queue is emulated as a list that logs its puts 
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import cached_property
 from itertools import count
 from random import Random
 from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.checker.interface import Checker
 from weaklink.checker.properties.queues import TotalQueueChecker, UnorderedQueueChecker
@@ -18,16 +20,19 @@ from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.clients.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.generator.script import EventTap, Script, ScriptRunner
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.harness.interfaces.service_check import (
     MAX_BACKLOG,
+    MIN_RECOVERY_TIME,
     ServiceSequence,
     ServiceStep,
     ServiceSteps,
 )
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions, numbered_keys
-from weaklink.workloads.checkpoint import Deferred
+from weaklink.workloads.checkpoint import Deferred, RenewableKeys
+from weaklink.workloads.queue_drain import QueueLedger, empty_at_checkpoint
 from weaklink.workloads.register import retry_final_reads
 from weaklink.workloads.zookeeper_recipes.critical_section import (
     OpAdapter,
@@ -137,71 +142,106 @@ class QueueOptions(WorkloadOptions):
     put_ratio: Probability = 0.5
 
 
-def _make_queue_factory(
-    name: str, checker: Checker, *, drain_at_end: bool
-) -> Callable[..., Workload]:
-    """Return a factory for the queue workload `name`.
+class _QueueRequests:
+    """Makes the requests of a workload that enqueues and dequeues at random."""
 
-    With `drain_at_end`, the workload reads all remaining values at the end of the run.
+    def __init__(self, options: QueueOptions, rng: Random) -> None:
+        self.keys = numbered_keys(options.keys)
+        self._put_ratio = options.put_ratio
+        self._rng = rng
+        self._values = count(1)
+
+    def draw(self, ctx: gen.Context) -> Op:
+        """Return an enqueue or a dequeue, on a random queue."""
+        key = self.keys[int(self._rng.random() * len(self.keys))]
+        if self._rng.random() < self._put_ratio:
+            return self.make_enqueue(key)
+        return invoke("dequeue", key=key)
+
+    def make_enqueue(self, key: int) -> Op:
+        """Return an enqueue of a new value."""
+        return invoke("enqueue", next(self._values), key=key)
+
+    def check_service(self, key: int, ledger: QueueLedger | None = None) -> ServiceSteps:
+        """Enqueue a value, and dequeue until it comes. Leave another for a `ledger`'s drain."""
+        enqueue = yield ServiceStep(lambda: self.make_enqueue(key))
+        if ledger:
+            ledger.record(enqueue.invoke)  # The check passes on only its completions.
+        seen: list[Any] = [None]  # A value may come twice, but the queue must then move on.
+        while len(seen) <= MAX_BACKLOG and enqueue.invoke.value not in seen:
+            dequeue = yield ServiceStep(invoke("dequeue", key=key), lambda value: value not in seen)
+            seen.append(dequeue.result)
+        if ledger:  # Draining an empty queue would not show whether the drain works.
+            ledger.record_check(enqueue, dequeue)
+            last = yield ServiceStep(lambda: self.make_enqueue(key))
+            ledger.record(last.invoke)
+
+
+def _build_workload(name: str, checker: Checker, requests: _QueueRequests) -> Workload:
+    return Workload(
+        name=name,
+        required_operations=frozenset({"txn"}),
+        generator=gen.to_generator(requests.draw),
+        supports_pinned_clients=True,
+        final_generator=None,
+        checkers={name: checker},
+        judges_checkpoints=True,
+        wrap_client=LogBackedQueueClient,
+        workload_operations=frozenset({"enqueue", "dequeue"}),
+        native_operations=frozenset({"enqueue", "dequeue", "drain"}),
+        keys=len(requests.keys),
+        service_sequence=ServiceSequence(requests.check_service, lambda: requests.keys),
+    )
+
+
+def build_unordered_queue_workload(
+    options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """Build the `unordered-queue` workload, which does not look for lost values."""
+    return _build_workload("unordered-queue", UnorderedQueueChecker(), _QueueRequests(options, rng))
+
+
+def build_total_queue_workload(
+    options: QueueOptions,
+    *,
+    nodes: Sequence[NodeId],
+    rng: Random,
+    recovery_time: Nanos = MIN_RECOVERY_TIME,
+    short_wait: Nanos | None = None,
+) -> Workload:
+    """Build the `total-queue` workload, which reads all remaining values at the end.
+
+    A checkpoint uses dequeues, because one `drain` of unknown outcome would excuse every loss.
     """
+    requests = _QueueRequests(options, rng)
+    ledger = QueueLedger(RenewableKeys(options.keys), recovery_time, short_wait)
 
-    def build_workload(options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-        keys = numbered_keys(options.keys)
-        put_ratio = options.put_ratio
-        values = count(1)
+    def make_checkpoint() -> gen.Generator:
+        runner = ScriptRunner()
 
-        def next_op(ctx: gen.Context) -> Op:
-            key = keys[int(rng.random() * len(keys))]
-            if rng.random() < put_ratio:
-                return invoke("enqueue", next(values), key=key)
-            return invoke("dequeue", key=key)
+        def run() -> Script[None]:
+            yield from empty_at_checkpoint(ledger, requests.keys, len(nodes), runner)
 
-        def check_service(key: int) -> ServiceSteps:
-            enqueue = yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
-            seen: list[Any] = [None]  # A value may come twice, but the queue must then move on.
-            while len(seen) <= MAX_BACKLOG and enqueue.invoke.value not in seen:
-                dequeue = yield ServiceStep(
-                    invoke("dequeue", key=key), lambda value: value not in seen
-                )
-                seen.append(dequeue.result)
-            if drain_at_end:  # Draining an empty queue would not show whether the drain works.
-                yield ServiceStep(lambda: invoke("enqueue", next(values), key=key))
+        return EventTap(runner.run(run()), ledger.record)
 
-        has_empty_followers = False
-
-        def record_empty_followers() -> None:
-            nonlocal has_empty_followers
-            has_empty_followers = True
-
-        def make_drain() -> gen.Generator:
-            drain = retry_final_reads([invoke("drain", key=key) for key in keys])
-            if has_empty_followers:
-                return gen.on_threads(range(len(nodes)), gen.each_thread(drain))
+    def make_drain() -> gen.Generator:
+        drain = retry_final_reads([invoke("drain", key=key) for key in requests.keys])
+        if ledger.has_empty_followers:
+            drain = gen.on_threads(range(len(nodes)), gen.each_thread(drain))
+        if ledger.has_loss:
             return drain
+        return gen.concat(gen.until(ledger.rested_at), drain)  # The last values may show late.
 
-        return Workload(
-            name=name,
-            required_operations=frozenset({"txn"}),
-            generator=gen.to_generator(next_op),
-            supports_pinned_clients=True,
-            final_generator=Deferred(make_drain) if drain_at_end else None,
-            checkers={name: checker},
-            judges_checkpoints=not drain_at_end,
-            wrap_client=LogBackedQueueClient,
-            workload_operations=frozenset({"enqueue", "dequeue"}),
-            native_operations=frozenset({"enqueue", "dequeue", "drain"}),
-            keys=len(keys),
-            service_sequence=ServiceSequence(
-                check_service, lambda: keys, on_empty_followers=record_empty_followers
-            ),
-        )
-
-    return build_workload
-
-
-build_total_queue_workload = _make_queue_factory(
-    "total-queue", TotalQueueChecker(), drain_at_end=True
-)
-build_unordered_queue_workload = _make_queue_factory(
-    "unordered-queue", UnorderedQueueChecker(), drain_at_end=False
-)
+    workload = _build_workload("total-queue", TotalQueueChecker(), requests)
+    return replace(
+        workload,
+        generator=EventTap(workload.generator, ledger.record),
+        final_generator=Deferred(make_drain),
+        checkpoint_reads=make_checkpoint,
+        service_sequence=ServiceSequence(
+            lambda key: requests.check_service(key, ledger),
+            lambda: requests.keys,
+            on_completion=ledger.record,
+            on_empty_followers=ledger.record_empty_followers,
+        ),
+    )

@@ -30,9 +30,9 @@ from weaklink.harness.interfaces.service_check import (
     ServiceSteps,
 )
 from weaklink.harness.interfaces.workload import Workload, WorkloadOptions
-from weaklink.workloads.checkpoint import RenewableKeys, mark_incomplete, sample_keys
-from weaklink.workloads.jepsen_queues import QueueOptions, build_total_queue_workload
-from weaklink.workloads.queue_drain import QueueLedger, drain_queues
+from weaklink.workloads.checkpoint import RenewableKeys, sample_keys
+from weaklink.workloads.jepsen_queues import QueueOptions, build_unordered_queue_workload
+from weaklink.workloads.queue_drain import QueueLedger, drain_queues, empty_at_checkpoint
 
 MIN_BACKLOG = 100  # In all queues together.
 FILLING_PUT_RATIO = 0.7
@@ -129,11 +129,7 @@ class QueueOpGenerator:
     def _run_checkpoint(self, runner: ScriptRunner) -> Script[None]:
         ledger = self._ledger
         keys = sample_keys(ledger.keys, self._rng)  # Values may return to a queue that was emptied.
-        yield from drain_queues(ledger, keys, self._node_count, runner)
-        if any(map(ledger.expects_more, keys)):
-            for key in keys:
-                ledger.write_off(key)
-            yield mark_incomplete()
+        if not (yield from empty_at_checkpoint(ledger, keys, self._node_count, runner)):
             return
 
         for key in list(ledger.keys.active):
@@ -192,19 +188,14 @@ def build_queue_workload(
     short_wait: Nanos | None = None,
 ) -> Workload:
     """Build the `queue` workload. Unlike `total-queue`, it drains the queues with `dequeue`."""
-    keys = RenewableKeys(options.keys)
-    if short_wait:
-        ledger = QueueLedger(keys, recovery_time=0, min_patience=short_wait)
-    else:
-        ledger = QueueLedger(keys, recovery_time, min_patience=MIN_RECOVERY_TIME)
+    ledger = QueueLedger(RenewableKeys(options.keys), recovery_time, short_wait)
     source = QueueOpGenerator(ledger, options, len(nodes), rng)
     return replace(
-        build_total_queue_workload(QueueOptions(keys=options.keys), nodes=nodes, rng=rng),
+        build_unordered_queue_workload(QueueOptions(keys=options.keys), nodes=nodes, rng=rng),
         name="queue",
         generator=source,
         final_generator=source.make_final_drain(),
         checkpoint_reads=source.make_checkpoint,
-        judges_checkpoints=True,
         replaces_keys=options.renew_keys,
         checkers={"queue": QueueChecker(duplicates=options.duplicates is True)},
         native_operations=frozenset({"enqueue", "dequeue"}),

@@ -1,4 +1,4 @@
-"""Track what the queues of the `queue` workload should hold, and empty them to find out."""
+"""Track what the queues of a workload should hold, and empty them to find out."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from weaklink.harness.generator.script import Script, ScriptRunner
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, ProcessId, invoke
 from weaklink.harness.history.values import value_key
-from weaklink.workloads.checkpoint import MIN_PAUSE, RenewableKeys
+from weaklink.harness.interfaces.service_check import MIN_RECOVERY_TIME
+from weaklink.workloads.checkpoint import MIN_PAUSE, RenewableKeys, mark_incomplete
 from weaklink.workloads.register import FINAL_READ_RETRY_DELAY, retry_final_reads
 
 CONSUMERS_PER_NODE = 3
@@ -38,7 +39,9 @@ class QueueLedger:
             patience does not begin earlier.
     """
 
-    def __init__(self, keys: RenewableKeys, recovery_time: Nanos, min_patience: Nanos) -> None:
+    def __init__(self, keys: RenewableKeys, recovery_time: Nanos, short_wait: Nanos | None) -> None:
+        """Start with empty queues. A `short_wait` replaces all waits for a missing value."""
+        min_patience = short_wait or MIN_RECOVERY_TIME
         self.keys = keys
         self.awaited = defaultdict[Any, set[Hashable]](set)
         self.unknown_dequeues: Counter[Any] = Counter()
@@ -48,7 +51,7 @@ class QueueLedger:
         self.has_loss = False
         self.has_empty_followers = False
         self.rested_at: Nanos = 0
-        self._recovery_time = recovery_time
+        self._recovery_time = 0 if short_wait else recovery_time
         self._min_patience = min_patience
         self._written_off: Counter[Any] = Counter()
 
@@ -104,6 +107,19 @@ def drain_queues(
     yield OnServedClient(
         DrainQueuesGenerator(ledger, tuple(keys)), thread, ledger.has_empty_followers
     )
+
+
+def empty_at_checkpoint(
+    ledger: QueueLedger, keys: Sequence[Any], node_count: int, runner: ScriptRunner
+) -> Script[bool]:
+    """Drain the queues after an episode, and return whether no value was missing."""
+    yield from drain_queues(ledger, keys, node_count, runner)
+    if not any(map(ledger.expects_more, keys)):
+        return True
+    for key in keys:
+        ledger.write_off(key)
+    yield mark_incomplete()
+    return False
 
 
 class TakeBacklog(Struct, frozen=True):

@@ -25,6 +25,7 @@ OPERATIONS = {
     "set": {"add", "remove", "elements"},
     "counter": {"add", "read"},
     "queue": {"enqueue", "dequeue"},
+    "total-queue": {"enqueue", "dequeue", "drain"},
     "acked-queue": {"enqueue", "receive", "ack", "reject"},
     "lock": {"acquire", "release"},
     "maelstrom-g-set": {"rpc"},
@@ -124,6 +125,9 @@ class LaggingStore(StateMachineSystem):
                 return None
             self._log.remove(visible[0])
             return visible[0].op.value
+        if op.f == "drain":
+            self._log = [update for update in self._log if update not in visible]
+            return [update.op.value for update in visible]
         values = defaultdict[str, list[int]](list)
         for update in visible:
             values[update.op.f].append(update.op.value)
@@ -134,7 +138,7 @@ class LaggingStore(StateMachineSystem):
     def _is_visible(self, update: _Update, query: Op, node: str) -> bool:
         if update.op.key != query.key or (node == "n2" and query.time < update.hidden_until):
             return False
-        is_local = update.origin == node and query.f != "dequeue"
+        is_local = update.origin == node and query.f not in ("dequeue", "drain")
         return is_local or query.time >= update.op.time + self._lag
 
     def _apply_rpc(self, op: Op, node: str) -> Op:
