@@ -22,7 +22,11 @@ from weaklink.harness.build.safe_settings import (
     flatten_options,
 )
 from weaklink.harness.build.system_config import effective_system
-from weaklink.harness.plan.migration import add_former_outcomes, omit_former_defaults
+from weaklink.harness.plan.migration import (
+    add_former_directories,
+    add_former_outcomes,
+    omit_former_defaults,
+)
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results import failure_db
 from weaklink.harness.results.lookup import find_results_directory
@@ -148,6 +152,7 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
     options = [effective_system(other).options for other in same_system]
     system = omit_former_defaults(system, effective_system(same_system[0]))
     options += [add_former_outcomes(other) for other in options]
+    options += [add_former_directories(other) for other in options]
     names = {*system.options, *(name for other in options for name in other)}
     if is_bundled(plan):
         for name in list_tuning_options(ResolvedPlan(plan)):

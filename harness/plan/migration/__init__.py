@@ -27,7 +27,7 @@ from weaklink.harness.plan.migration.format_1 import (
     has_changed_rules,
     migrate_from_format_1,
 )
-from weaklink.harness.plan.migration.format_2 import migrate_from_format_2
+from weaklink.harness.plan.migration.format_2 import add_former_directories, migrate_from_format_2
 from weaklink.harness.plan.migration.former_defaults import omit_former_defaults
 from weaklink.harness.plan.migration.unmarked_files import is_unmarked_file
 from weaklink.harness.plan.migration.versions import (
@@ -48,6 +48,7 @@ __all__ = [
     "FORMAT_VERSION",
     "OLDEST_FORMAT",
     "READABLE_FORMATS",
+    "add_former_directories",
     "add_former_outcomes",
     "dump_saved_plan",
     "find_format_comment",

@@ -11,6 +11,7 @@ import pytest
 from tests.support.builders.programs import client_options
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.plan.migration import FORMAT_LINE, add_former_outcomes, dump_saved_plan
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
@@ -119,6 +120,26 @@ def test_former_remarks_are_accepted_gaps(keys: str, gaps: tuple[str, ...], tmp_
     assert read_plan(tmp_path / "plan.yaml").accept_gaps == gaps
 
 
+PROGRAM = "command: [serve, '{client}'], client: {http: {read: {get: /}, write: {put: /}}}"
+
+
+@pytest.mark.parametrize("system", ["{%s}", "{name: program, %s}", "{services: {db: {%s}}}"])
+@pytest.mark.parametrize("keys", ["", ", environment: {A: b}", ", init: [mkdir, '{data}/log']"])
+def test_saved_program_keeps_its_working_directory(system: str, keys: str, tmp_path: Path) -> None:
+    def read_system(comment: str) -> tuple[Plan, bool]:
+        path = tmp_path / "plan.yaml"
+        path.write_text(f"system: {system % (PROGRAM + keys)}\nworkload: register\n{comment}")
+        plan = read_plan(path)
+        built = ResolvedPlan(plan).system
+        return plan, built.service_of(built.nodes[0]).node_settings.runs_in_data_directory
+
+    current, runs_in_data_directory = read_system("")
+    assert runs_in_data_directory == ("{data}" not in keys)
+    saved, runs_in_data_directory = read_system("# Results format: 2\n")
+    assert not runs_in_data_directory
+    assert is_covered_by(saved, [current])
+
+
 def test_service_named_client_is_no_client() -> None:
     options = {"services": {"client": {"redis": {}}}}
     assert add_former_outcomes(options) == options
@@ -210,12 +231,16 @@ def test_prerelease_defaults_apply_only_to_its_runs(tmp_path: Path) -> None:
     [
         ({"name": "craq"}, {"lease": "258ms"}, {"lease": "258ms"}),
         (
-            {"command": ["kv", "--batch", 64, "--lease=1s", "--max-batch=64", "--id", "{node}"]},
+            {"command": ["kv", "--batch", 64, "--lease=1s", "--max-batch=64", "--in", "{data}"]},
             {"--batch": 2, "--lease": "9ms"},
-            {"command": ["kv", "--batch", "2", "--lease=9ms", "--max-batch=64", "--id", "{node}"]},
+            {"command": ["kv", "--batch", "2", "--lease=9ms", "--max-batch=64", "--in", "{data}"]},
         ),
         (
-            {"command": ["kv"], "environment": {"N": "5"}, "files": {"a.cfg": "tick = 1_000\n"}},
+            {
+                "command": ["kv", "{data}"],
+                "environment": {"N": "5"},
+                "files": {"a.cfg": "tick = 1_000\n"},
+            },
             {"N": 1, "tick": 7, "timeout": "2s"},
             {"environment": {"N": "1"}, "files": {"a.cfg": "tick = 7\n"}, "timeout": "2s"},
         ),
