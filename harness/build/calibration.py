@@ -6,6 +6,10 @@ as it is, and so does one that an earlier run has saved under `calibration`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.build.plan_builder import BuiltPlan
@@ -16,15 +20,17 @@ from weaklink.harness.clients.served import (
     identify_error,
 )
 from weaklink.harness.generator.gated import WorkloadGate
-from weaklink.harness.generator.script import Script, ScriptRunner
+from weaklink.harness.generator.script import Script, ScriptRunner, tell_driver
 from weaklink.harness.history.op import INVOKE, Op
+from weaklink.harness.interfaces.driver import ExtendTimeoutsCommand
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.service_check import ServiceReport
 from weaklink.harness.plan.schema import UNLIMITED_RATE
 from weaklink.nemesis.episodes.capacity import Volley, choose_load, list_volley_sizes, raise_timeout
 from weaklink.nemesis.episodes.load import ClientLoad
+from weaklink.nemesis.episodes.observer import ServiceObserver
 from weaklink.nemesis.recorded.episodes import Load
-from weaklink.workloads.patience import TIMEOUT_FACTOR
+from weaklink.workloads.patience import PATIENT_TIMEOUT, TIMEOUT_FACTOR
 from weaklink.workloads.service_rounds import RoundSender
 
 VOLLEY_ATTEMPTS = 2  # The first may meet cold code, new connections or a hiccup of the machine.
@@ -42,6 +48,7 @@ class Calibrator:
         runner: The script runner of the service check.
         sender: That of the service check, which has measured the latency of the idle system.
         report: The report of that check, which knows the refusals.
+        observer: Follows the updates during a fault.
         gate: The gate of the workload.
         load: Decides which clients send requests.
 
@@ -55,6 +62,7 @@ class Calibrator:
         runner: ScriptRunner,
         sender: RoundSender,
         report: ServiceReport,
+        observer: ServiceObserver,
         gate: WorkloadGate,
         load: ClientLoad,
     ) -> None:
@@ -62,9 +70,11 @@ class Calibrator:
         plan = built.plan
         saved = plan.calibration
         self.chosen: Load | None = None
+        self._reported: Load | None = None
         self._runner = runner
         self._sender = sender
         self._report = report
+        self._observer = observer
         self._gate = gate
         self._load = load
         self._node_count = len(built.nodes)
@@ -76,7 +86,8 @@ class Calibrator:
         has_default_clients = may_drop_clients and plan.has_default_concurrency
         self._fits_clients = has_default_clients and saved.clients is None
         self._fits_rate = plan.rate is None and saved.rate is None
-        self._fits_timeout = not plan.sets_timeout and saved.timeout is None
+        self._may_raise_timeout = not plan.sets_timeout
+        self._fits_timeout = self._may_raise_timeout and saved.timeout is None
 
         clients = plan.concurrency
         if has_default_clients and saved.clients:
@@ -111,6 +122,28 @@ class Calibrator:
             fitted.timeout if self._fits_timeout else given.timeout,
         )
         yield from self._apply(self.chosen)
+
+    def retry_patiently(self, await_service: Callable[[Nanos], Script[bool]]) -> Script[bool]:
+        """Wait for an update with a long timeout, and keep one that suits it if it is served.
+
+        While a node is out, many small stores make each update wait for their own timeout.
+        """
+        load = self.chosen
+        if load is None or not self._may_raise_timeout or load.timeout >= PATIENT_TIMEOUT:
+            return False
+        yield tell_driver(ExtendTimeoutsCommand(PATIENT_TIMEOUT))
+        has_served = yield from await_service(load.timeout + PATIENT_TIMEOUT)
+        needed = min(TIMEOUT_FACTOR * self._observer.latency, PATIENT_TIMEOUT)
+        self.chosen = replace(load, timeout=raise_timeout(load.timeout, needed))
+        yield from self._sender.patience.extend_timeouts(self.chosen.timeout)
+        return has_served
+
+    def take_new_load(self) -> Load | None:
+        """Return the chosen load, if it has changed since the last call."""
+        if self.chosen == self._reported:
+            return None
+        self._reported = self.chosen
+        return self.chosen
 
     def record(self, event: Op) -> None:
         """Count the outcome of a request."""

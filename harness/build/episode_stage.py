@@ -51,7 +51,6 @@ from weaklink.nemesis.recorded.episodes import (
     EpisodeEnd,
     EpisodeStart,
     FailoverOutcome,
-    Load,
     ReplicaOutcome,
 )
 from weaklink.nemesis.targets import NameKind, list_names
@@ -121,7 +120,13 @@ class EpisodeStage:
         self._calibrator: Calibrator | None = None
         if calibrates and recovery.check:
             self._calibrator = Calibrator(
-                built, runner, recovery.check.sender, recovery.report, self._gate, load
+                built,
+                runner,
+                recovery.check.sender,
+                recovery.report,
+                self._observer,
+                self._gate,
+                load,
             )
         short_wait = built.plan.short_waits.failover
         self._pacer = EpisodePacer(
@@ -133,6 +138,7 @@ class EpisodeStage:
             load,
             has_missed_failover=short_wait is not None,
             longest_failover=(short_wait or 0) // 2,  # The pacer waits twice as long.
+            retry_patiently=self._calibrator.retry_patiently if self._calibrator else None,
         )
 
     def hurry(self, ops: gen.Generator) -> gen.Generator:
@@ -261,7 +267,7 @@ class EpisodeStage:
         result = VisitResult()
         yield record_event(STAGE_F, RunStage.WORKLOAD.value)
         self._gate.is_listening = True
-        load = yield from self._calibrate(visit)
+        yield from self._calibrate(visit)
         self._gate.is_open = True
         yield self._pacer.perform(visit, result), self._continue_until_recovered(), self._close_gate
 
@@ -282,7 +288,7 @@ class EpisodeStage:
             recovery_time=recovery_time,
             replicas=replicas,
             expired_failure=self._find_expired_failure(),
-            load=load,
+            load=self._calibrator.take_new_load() if self._calibrator else None,
         )
 
     def _limit_reads(self, reads: gen.GeneratorLike) -> gen.Generator:
@@ -293,13 +299,11 @@ class EpisodeStage:
             return check.limit_reads(reads, MAX_PENDING_READS)
         return gen.clients(limit_pending(MAX_PENDING_READS, reads))
 
-    def _calibrate(self, visit: EpisodeVisit) -> Script[Load | None]:
-        """Fit the load to the system and return it, if this is the first visit that needs it."""
+    def _calibrate(self, visit: EpisodeVisit) -> Script[None]:
+        """Fit the load to the system, if this is the first visit that needs it."""
         calibrator = self._calibrator
-        if calibrator is None or calibrator.chosen or has_one_client(self._built.plan, visit):
-            return None
-        yield from calibrator.calibrate()
-        return calibrator.chosen
+        if calibrator and not (calibrator.chosen or has_one_client(self._built.plan, visit)):
+            yield from calibrator.calibrate()
 
     def _find_expired_failure(self) -> ServiceFailure | None:
         check = self._recovery.check

@@ -119,14 +119,13 @@ def tabulate_run(
         timed_findings += [
             (history.end_time, finding) for finding in list_missing_failovers(plan, visits)
         ]
+    loads = [visit.outcome.load for visit in visits if visit.outcome and visit.outcome.load]
     return EpisodeTable(
         merge_rows(rows),
         merge_findings(_attach_errors(timed_findings, logged_errors)),
         _list_unfinished(plan, visits),
         ops=len(history.calls),
-        load=next(
-            (each.outcome.load for each in visits if each.outcome and each.outcome.load), None
-        ),
+        load=loads[-1] if loads else None,
     )
 
 
@@ -196,8 +195,9 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
         cells[Promise.FAILOVER] = failover
 
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
+    has_new_load = outcome.load and outcome.load.timeout != plan.calibration.timeout
     remarks = (
-        f"load: {outcome.load}" if outcome.load and not plan.calibration.timeout else "",
+        f"load: {outcome.load}" if has_new_load else "",
         outcome.missed_effect,
         "" if is_applied else "a fault was not applied",
         _describe_short_wait(plan, outcome),

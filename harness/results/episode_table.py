@@ -151,7 +151,7 @@ class EpisodeTable(Struct, frozen=True):
         ops: The number of client operations in all of them.
         duration_s: The wall-clock duration of the test, if it had several runs.
         main_run: The name of the directory of the test's main run, if that is another run.
-        load: What the first calibration chose, if there was one.
+        load: The latest load that was chosen, if there was a calibration.
     """
 
     rows: tuple[EpisodeRow, ...] = ()
@@ -214,7 +214,7 @@ def merge_tables(tables: Sequence[EpisodeTable], unfinished: Iterable[str]) -> E
         tuple(dict.fromkeys(unfinished)),
         tuple(run for table in tables for run in table.runs),
         sum(table.ops for table in tables),
-        load=next((table.load for table in tables if table.load), None),
+        load=next((table.load for table in reversed(tables) if table.load), None),
     )
 
 

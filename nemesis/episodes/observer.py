@@ -41,6 +41,8 @@ class ServiceObserver:
         lost_nodes: The nodes that have exited by themselves, and that nothing has restarted.
         served_count: How many updates have been sent and served since the last `watch`.
         outage: The time from the first update since the last `watch` until one was served.
+        latency: How long that update took.
+        has_timed_out: Whether a node that is not ignored has left an update without an answer.
     """
 
     def __init__(self, report: ServiceReport) -> None:
@@ -52,6 +54,8 @@ class ServiceObserver:
         self.lost_nodes: set[NodeId] = set()
         self.served_count = 0
         self.outage: Nanos = 0
+        self.latency: Nanos = 0
+        self.has_timed_out = False
         self._first_update: Nanos | None = None
         self._report = report
         self._ignored_nodes: Collection[NodeId] = ()
@@ -65,6 +69,8 @@ class ServiceObserver:
         self.asked_nodes.clear()
         self.served_count = 0
         self.outage = 0
+        self.latency = 0
+        self.has_timed_out = False
         self._first_update = None
         self._ignored_nodes = ignored_nodes
         self._pending.clear()
@@ -134,11 +140,13 @@ class ServiceObserver:
         is_evidence = not (self._sends_updates and is_read(invocation))
         if not is_evidence or node in self._ignored_nodes:
             return
+        self.has_timed_out |= completion.code == "timeout"
         # A follower's refusal may look like a rejection, as the status 400 or an empty queue does.
         measured = self._report.measured_refusals.get(classify_operation(invocation), ())
         if not classify_outcome(completion).is_served or identify_error(completion) in measured:
             return
         if not self.has_served and self._first_update is not None:
             self.outage = completion.time - self._first_update
+            self.latency = completion.time - invocation.time
         self.served_count += 1
         self._served_keys.add(invocation.key)

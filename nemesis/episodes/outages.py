@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from functools import partial
 from statistics import median_low
 
 from msgspec import Struct
@@ -35,6 +36,11 @@ class Failover(Struct, frozen=True):
     time: Nanos | None = None
 
 
+# Is given a wait for an update, which takes a time limit. It repeats that wait while requests may
+# take longer than usual, if it can, and returns whether an update was served.
+PatientRetry = Callable[[Callable[[Nanos], Script[bool]]], Script[bool]]
+
+
 class Outages:
     """Waits for service, and remembers how long failovers have taken.
 
@@ -43,6 +49,7 @@ class Outages:
             The run can then no longer pass, so later waits are short.
         longest_failover: The longest time that they have needed, which sets that short wait.
         service_timeout: For how long a system that has all its nodes may serve no update.
+        retry_patiently: Tells nodes that do not serve from those that are only slow.
     """
 
     def __init__(
@@ -58,6 +65,7 @@ class Outages:
         self.has_missed_failover = False
         self.longest_failover: Nanos = 0
         self.service_timeout = max(SERVICE_TIMEOUT, plan.recovery_time or 0)
+        self.retry_patiently: PatientRetry | None = None
         self._system = system
         self._runner = runner
         self._observer = observer
@@ -155,7 +163,10 @@ class Outages:
         elif self.has_missed_failover:
             timeout = min(timeout, self._short_wait)
         start = self._runner.now
-        if (yield from self.await_service(nodes_out, timeout, quiet_nodes)):
+        has_served = yield from self.await_service(nodes_out, timeout, quiet_nodes)
+        if not has_served and is_expected and self.retry_patiently and self._may_be_slow(nodes_out):
+            has_served = yield from self.retry_patiently(partial(self.await_service, nodes_out))
+        if has_served:
             waited = self._runner.now - start
             self.longest_failover = max(self.longest_failover, waited)
             return Failover(FailoverOutcome.NOT_NEEDED, waited)
@@ -165,6 +176,12 @@ class Outages:
             return Failover(FailoverOutcome.ABSENT)
         self.has_missed_failover = True
         return Failover(FailoverOutcome.UNSERVED)
+
+    def _may_be_slow(self, nodes_out: set[NodeId]) -> bool:
+        """Return whether the others may serve too late, as if each update awaited `nodes_out`."""
+        if self.has_missed_failover or self._is_over() or self._has_lost_servers(nodes_out):
+            return False
+        return self._observer.has_timed_out
 
     def _has_majority(self, nodes_out: set[NodeId]) -> bool:
         groups = self._system.services.values() or [self._system.nodes]

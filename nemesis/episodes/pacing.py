@@ -21,7 +21,7 @@ from weaklink.nemesis.episodes.load import ALL, ALL_BUT_ONE, HALF, ClientLoad
 from weaklink.nemesis.episodes.no_fault import NoFaultOptions
 from weaklink.nemesis.episodes.node_choice import NodeChoice
 from weaklink.nemesis.episodes.observer import ServiceObserver
-from weaklink.nemesis.episodes.outages import Failover, Outages
+from weaklink.nemesis.episodes.outages import Failover, Outages, PatientRetry
 from weaklink.nemesis.episodes.schedules import schedule_visit
 from weaklink.nemesis.episodes.visits import (
     EpisodeVisit,
@@ -109,6 +109,7 @@ class EpisodePacer:
         has_missed_failover: Whether the other nodes of an earlier cluster failed to serve when they
             should. Visits then wait only briefly.
         longest_failover: The longest time that they needed, which sets that brief wait.
+        retry_patiently: Tells nodes that do not serve from those that are only slow.
     """
 
     def __init__(
@@ -122,6 +123,7 @@ class EpisodePacer:
         *,
         has_missed_failover: bool = False,
         longest_failover: Nanos = 0,
+        retry_patiently: PatientRetry | None = None,
     ) -> None:
         self._plan = plan
         self._system = system
@@ -133,6 +135,7 @@ class EpisodePacer:
         self._outages = Outages(plan, system, self._runner, observer, load, self._waits, is_over)
         self._outages.has_missed_failover = has_missed_failover
         self._outages.longest_failover = longest_failover
+        self._outages.retry_patiently = retry_patiently
         self._can_inspect = can_inspect_nodes(plan, system)
         self._choice = NodeChoice()
         self._rank: TargetName | None = None  # The target of the current visit, if it is a rank.

@@ -109,7 +109,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
         missed_effect: What its faults were meant to bring about but did not, as a phrase.
         expired_failure: What still failed when the time of the service check ran out, if it did.
         is_checked: Whether the workload's checks have found the history valid up to here.
-        load: What calibration chose, if that happened in this visit.
+        load: The load, if this visit has measured or changed it.
     """
 
     nodes: tuple[NodeId, ...]

@@ -19,7 +19,7 @@ from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.run.series import keep_load
-from weaklink.nemesis.recorded.episodes import Load, find_episodes
+from weaklink.nemesis.recorded.episodes import EpisodeEnd, FailoverOutcome, Load, find_episodes
 
 DEFAULT_LOAD = Load(60, 100, SECOND)
 EPISODES = {"nemesis": [ONE_CLIENT, MANY_CLIENTS], "time_limit": "1ms"}
@@ -101,3 +101,25 @@ def test_saved_plan_keeps_the_load_and_who_chose_it(keys: dict[str, Any], load: 
     plan = keep_load(load_plan(make_plan(**EPISODES | keys)), load)
     saved = load_plan(yaml.safe_load(dump_plan(plan)))
     assert (saved.concurrency, saved.calibration) == (plan.concurrency, plan.calibration)
+
+
+def pause_twice(delay: float, timeout: str = "") -> list[EpisodeEnd]:
+    pauses = [{"episode": name, "fault": "pause", "targets": "n1"} for name in ("first", "second")]
+    plan = make_plan(timeout, nemesis=pauses, time_limit="1ms", concurrency=6, rate=10)
+    history = run_against(QueueingServer(delay_while_paused=delay), plan)
+    return [visit.outcome for visit in find_episodes(history)]
+
+
+def test_nodes_that_are_only_slow_without_a_peer_have_a_failover() -> None:
+    first, second = pause_twice(2 * SECOND)
+    assert first.failover is second.failover is FailoverOutcome.SERVED
+    assert 6 * SECOND <= first.load.timeout < 7 * SECOND
+    assert second.load is None
+    assert second.failover_time < 3 * SECOND
+
+
+@pytest.mark.parametrize(("delay", "timeout"), [(float("inf"), ""), (2 * SECOND, "1s")])
+def test_patience_excuses_no_hang_and_overrides_no_timeout(delay: float, timeout: str) -> None:
+    (visit,) = pause_twice(delay, timeout)
+    assert visit.failover is FailoverOutcome.UNSERVED
+    assert visit.load.timeout == SECOND
