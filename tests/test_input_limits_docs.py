@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.support.manual import read_section
 from weaklink.harness.base import input_limits
+from weaklink.harness.interfaces import system
 from weaklink.harness.plan import env_files, fuzz_options, matrix, schema
 from weaklink.harness.replay import bundle
 from weaklink.harness.results import run_directory
@@ -20,6 +21,7 @@ def test_table_has_the_limits_of_the_code() -> None:
         f"{matrix.MAX_CELLS:,}",
         "146 years",
         f"{fuzz_options.MAX_NODES}",
+        f"{system.MAX_NODES:,}",
         f"{schema.MAX_CLIENTS:,}",
         f"{schema.MAX_RUNS:,}",
         f"{env_files.MAX_FILE_LENGTH:,}",

@@ -21,7 +21,7 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
 )
 from weaklink.harness.base.options import OptionCode, OptionError, Options, convert_fields
-from weaklink.harness.interfaces.system import is_import_path
+from weaklink.harness.interfaces.system import MAX_NODES, is_import_path
 from weaklink.harness.plan.declared_secrets import check_declared_secrets
 from weaklink.harness.plan.matrix import MatrixCell, PlanMatrix
 from weaklink.harness.plan.matrix_options import MatrixDisplay
@@ -33,6 +33,7 @@ from weaklink.harness.plan.schema import (
     NO_WORKLOAD,
     PLAN_SECTIONS,
     SERVICES,
+    STANDARD_TEST,
     Calibration,
     ClientsPerNode,
     Plan,
@@ -367,7 +368,7 @@ def _list_plan_keys() -> set[str]:
 def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[OptionError]]:
     """Convert a YAML tree to a Plan, and return it with the errors that were found.
 
-    The plan is None if it lacks a usable system or workload.
+    The plan is None if it lacks a usable system or workload, or is too large to build.
     """
     if tree.child("command") and not tree.child("system"):
         message = "this file describes a program, not a plan; name it as the `system` of a plan"
@@ -387,6 +388,8 @@ def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[
     )
     if "system" not in values or "workload" not in values:
         return None, errors
+    if size_errors := list(_check_sizes(values)):
+        return None, errors + size_errors
 
     errors += _resolve_counts(values)
     if "ops" in values:
@@ -435,6 +438,21 @@ def _name_from_components(data: Mapping[str, Any]) -> str:
         for component in convert_fields(PlanDocument, components)[0].values()
     ]
     return "-".join(names) or "run"
+
+
+def _check_sizes(values: Mapping[str, Any]) -> Iterator[OptionError]:
+    """Yield an error for each part of a plan that would expand to too many nodes or faults."""
+    if values["system"].name == SERVICES:
+        count = count_service_nodes(values["system"].options.get("services"))
+        if count > MAX_NODES:
+            message = f"expected {MAX_NODES:,} `replicas` or less in total, got {count:,}"
+            yield OptionError(("system",), message, OptionCode.OUT_OF_RANGE)
+
+    faults = values.get("nemesis", ())
+    positions = [index for index, fault in enumerate(faults) if fault.name == STANDARD_TEST]
+    if len(positions) > 1:
+        message = "`standard` may be listed only once; to repeat its episodes, set `time_limit`"
+        yield OptionError(("nemesis", positions[1]), message, OptionCode.CONFLICT)
 
 
 def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:

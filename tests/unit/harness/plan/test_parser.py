@@ -382,3 +382,26 @@ def test_faults_from_different_modules_get_distinct_names_in_the_history() -> No
     plan = PlanDraft({"system": "toy", "workload": "register", "nemesis": faults}).parse()
     names = list_package_names(plan.require_valid())
     assert names == ("kill-1", "kill-2", "flood-3", "flood-4", "drain")
+
+
+@pytest.mark.parametrize("replicas", [(1000,), (1001,), (500, 500), (500, 501), (10**12,)])
+def test_the_replicas_of_all_services_are_limited(
+    tmp_path: Path, replicas: tuple[int, ...]
+) -> None:
+    services = ", ".join(
+        f"{name}: {{command: [x], replicas: {count}}}"
+        for name, count in zip("ab", replicas, strict=False)
+    )
+    text = f"workload: register\nsystem: {{services: {{{services}}}}}\n"
+    if sum(replicas) <= 1000:
+        assert read_plan_text(tmp_path, text).nodes == sum(replicas)
+    else:
+        (issue,) = validation_issues(tmp_path, text)
+        assert "x.yaml:2: system: expected 1,000 `replicas` or less" in str(issue)
+
+
+def test_a_repeated_standard_test_is_one_error(tmp_path: Path) -> None:
+    text = f"{MINIMAL_PLAN}nemesis:\n  - standard\n"
+    assert read_plan_text(tmp_path, text).has_standard_test
+    (issue,) = validation_issues(tmp_path, text + "  - standard\n" * 50)
+    assert "x.yaml:5: nemesis.1: `standard` may be listed only once" in str(issue)
