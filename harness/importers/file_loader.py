@@ -165,6 +165,7 @@ def _parse_history(
         events = _read_table(data, source, format, mapping, split_key)
         history = _build_history(events, source, split_key=split_key, is_large=is_large_file(data))
         history.unused_fields = events.check_unused_columns(history)
+        events.require_values()
         return history
     return _load_entries(data, source, format, mapping, split_key)
 

@@ -40,6 +40,9 @@ _TRUNCATED_OP = re.compile(
 # Lines can be very long, so only this many characters are examined to recognize a log message.
 _MAX_PREFIX_LENGTH = 1_000
 _LOG_LINE_START = re.compile(r"\d{4}-|INFO|WARN|ERROR|DEBUG|TRACE|jepsen\.")
+_TEXT_ERROR = re.compile(r"\t(?!:)")  # After the value of an operation. A keyword has one line.
+# Also matches a bare operation line that is truncated, or that has an unknown type.
+_BARE_OP_PREFIX = re.compile(r"(?:\s*\d+|:\w*)(?:\s+:|\s*$)")
 
 
 def is_jepsen_log(text: str) -> bool:
@@ -68,7 +71,10 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
     notations = NotationTable()
     parse_op = lru_cache(10_000)(partial(_parse_op, notations))
     messages = _LogMessageFilter(text.count("\n") + 1)
+    follows_error = False  # The text of an error may continue over several lines.
     for line_number, line in enumerate(text.split("\n"), 1):
+        if follows_error and not messages.may_begin_record(line, line_number):
+            continue
         match = match_op(line.rstrip("\r"))
         if match is None:
             if not messages.can_skip(line, line_number, len(lines)):
@@ -79,6 +85,7 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
                     line=line_number,
                 )
             continue
+        follows_error = _TEXT_ERROR.search(match[4]) is not None
         process, *op_fields = match.groups()
         i = len(ops)
         is_client = process.isascii() and process.isdigit() and len(process) < 19
@@ -145,8 +152,17 @@ class _LogMessageFilter:
         if _LOG_MESSAGE.match(line, 0, _MAX_PREFIX_LENGTH):
             self._op_count_at_last_message = op_count
             return not _TRUNCATED_OP.search(line)
-        is_truncated = line_number == self._last_line_number and _LOG_LINE_START.match(line)
-        return not line.strip() or (self._op_count_at_last_message == op_count and not is_truncated)
+        is_in_message = self._op_count_at_last_message == op_count
+        return not line.strip() or (is_in_message and not self._is_cut_off(line, line_number))
+
+    def may_begin_record(self, line: str, line_number: int) -> bool:
+        """Return whether a line may be an operation or a log message, or the remains of one."""
+        if _BARE_OP_PREFIX.match(line) or _LOG_MESSAGE.match(line, 0, _MAX_PREFIX_LENGTH):
+            return True
+        return self._is_cut_off(line, line_number) or _LOG_OP.search(line) is not None
+
+    def _is_cut_off(self, line: str, line_number: int) -> bool:
+        return line_number == self._last_line_number and _LOG_LINE_START.match(line) is not None
 
 
 def _parse_op(

@@ -10,7 +10,7 @@ from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 from weaklink.harness.importers.missing_fields import EventRow
-from weaklink.harness.importers.tabular.op_kinds import LOCK_OPS, READ_OPS
+from weaklink.harness.importers.tabular.op_kinds import ARGUMENT_OPS, LOCK_OPS, READ_OPS
 
 _QUERY_OPS = READ_OPS | {"elements", "drain"}
 _NULL_HINT = "(write null for no value)"
@@ -26,8 +26,8 @@ def require_recorded_values(
     """Raise HistoryError if a missing `value` may not mean null.
 
     A recorder may omit every null. But then it has none elsewhere, and records some result of a
-    read. `read_rows` parses the file `source` again, which is slow. That is rarely needed unless
-    the file `may_have_nulls`.
+    read and some argument of an update. `read_rows` parses the file `source` again, which is slow.
+    That is rarely needed unless the file `may_have_nulls`.
     """
     columns = history.columns
     if columns is None or not _QUERY_OPS.isdisjoint(columns.f_names):
@@ -35,8 +35,15 @@ def require_recorded_values(
         is_suspect = any(are_null) if may_have_nulls else all(are_null)
         if is_suspect:
             _require_results(read_rows(), source)
-    if columns is not None and columns.has_values():
-        return
+    if columns is None or not columns.has_values():
+        _require_value_field(history, read_rows, source)
+    if columns is None or not ARGUMENT_OPS.isdisjoint(columns.f_names):
+        _require_arguments(history, read_rows, source)
+
+
+def _require_value_field(
+    history: History, read_rows: Callable[[], Iterable[EventRow]], source: str
+) -> None:
     first = next((op for op in _iter_ok(history) if op.f not in LOCK_OPS), None)
     if first is None or any(op.value is not None for op in history if op.is_client):
         return
@@ -62,6 +69,25 @@ def _require_results(rows: Iterable[EventRow], source: str) -> None:
         raise HistoryError.from_location(SourceLocation(source, line), message)
 
 
+def _require_arguments(
+    history: History, read_rows: Callable[[], Iterable[EventRow]], source: str
+) -> None:
+    """Raise HistoryError if a history has updates, and none of them has the field `value`."""
+    first = None
+    for op in _iter_client_ops(history):
+        if op.f in ARGUMENT_OPS:
+            if op.value is not None:
+                return
+            first = first or op
+    if first is None:
+        return
+    rows = _select_clients(read_rows())
+    if not any("value" in fields for _, fields in rows if str(fields.get("f")) in ARGUMENT_OPS):
+        location = SourceLocation(source, history.line_number(first.index))
+        message = f"no {first.f} has the field 'value' {_NULL_HINT}"
+        raise HistoryError.from_location(location, message)
+
+
 def require_key_in_invocation(history: History, source: str) -> None:
     """Raise HistoryError if the first success shows that only completions have the key."""
     completion = next(_iter_ok(history), None)
@@ -76,9 +102,13 @@ def require_key_in_invocation(history: History, source: str) -> None:
 
 
 def _iter_ok(history: History) -> Iterator[Op]:
-    """Yield the successes. Indexing spares a large history from decoding all its ops at once."""
+    return (op for op in _iter_client_ops(history) if op.type == OK)
+
+
+def _iter_client_ops(history: History) -> Iterator[Op]:
+    """Yield the clients' events. Indexing spares a large history from decoding all at once."""
     ops = (history.ops[i] for i in range(len(history)))
-    return (op for op in ops if op.type == OK and op.is_client)
+    return (op for op in ops if op.is_client)
 
 
 def _select_clients(rows: Iterable[EventRow]) -> Iterator[EventRow]:

@@ -158,15 +158,18 @@ def reject_possible_outcomes(table: MappedTable) -> None:
     """Raise HistoryError if an unused column may hold outcomes, unless the user has set `type`.
 
     Without a column of outcomes, any column may be that one. If one was recognized by its name,
-    only a column with a similar name competes with it.
+    only a column with a similar name competes with it. Jepsen's diagnostics, such as `exception`,
+    are harmless only beside Jepsen's `type`.
     """
     if "type" in table.mapping.settings:
         return
     names = [
         name
-        for name in select_unused_fields(list_unused_columns(table), table.mapping)
-        if not all(map(is_null, table.data.columns[name]))
+        for name in list_unused_columns(table)
+        if not table.mapping.ignores(name) and not all(map(is_null, table.data.columns[name]))
     ]
+    if table.field_columns.get("type") == "type":
+        names = select_unused_fields(names, table.mapping)
     if "type" in table.field_columns:
         names = [name for name in names if _OUTCOME_NAME.search(normalize_column_name(name))]
     if names:

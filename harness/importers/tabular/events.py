@@ -29,7 +29,12 @@ from weaklink.harness.importers.tabular.mapped_table import (
     NON_CLIENTS,
     VALUE_FIELDS,
 )
-from weaklink.harness.importers.tabular.op_kinds import READ_OPS, is_read_only_txn
+from weaklink.harness.importers.tabular.op_kinds import (
+    ARGUMENT_OPS,
+    LOCK_OPS,
+    READ_OPS,
+    is_read_only_txn,
+)
 from weaklink.harness.importers.tabular.row_selection import select_rows
 from weaklink.harness.importers.tabular.schedule import build_schedule
 from weaklink.harness.importers.tabular.table import HistoryTable, take_rows
@@ -134,7 +139,8 @@ class TableEvents:
                 if not f or (self._has_keys and key is UNSET and f != "txn"):
                     raise self._incomplete_row_error(row)
                 value = argument = read_value(row)
-                if f in READ_OPS and not (type(value) in (list, dict) and self._names_keys(value)):
+                is_collection = type(value) in (list, dict)
+                if f in READ_OPS and not (is_collection and self._names_keys(row, value)):
                     argument = None
                 elif has_old and f == "cas":
                     argument = [read_old(row), value]
@@ -169,11 +175,19 @@ class TableEvents:
                 result, error = self._interpret_failure(row, argument, error)
             yield None, time, process, type_, f, result, error, key, node
 
-    def _names_keys(self, collection: Any) -> bool:
+    def _names_keys(self, row: int, collection: Any) -> bool:
         """Return whether the list or map in the `value` cell of a read says what to read."""
         if self._split_key or self._rows_are_entries:
             return bool(collection)
-        return is_read_only_txn(collection)
+        if type(collection) is list:
+            return is_read_only_txn(collection)
+        table = self._table
+        is_result_elsewhere = (
+            "start" not in table.field_columns
+            or table.has_cell(row, "output")
+            or bool(table.mapping.settings.get("output"))
+        )
+        return is_result_elsewhere and set(map(type, collection.values())) == {type(None)}
 
     def _count_indeterminate(self) -> int:
         schedule = self._schedule
@@ -207,6 +221,31 @@ class TableEvents:
         reject_possible_outcomes(table)
         unused.reject_possible_context()
         return unused.list_names()
+
+    def require_values(self) -> None:
+        """Raise HistoryError if the operations need values, and the table has none.
+
+        Every write would store null, and every read would agree. `--columns value=` allows that.
+        """
+        table = self._table
+        schedule = self._schedule
+        has_explicit_null = table.field_columns.get("value") in table.cleared_columns
+        if has_explicit_null or table.mapping.settings.get("value") == "":
+            return
+        fs = schedule.fs
+        rows = (row for row in table.data.rows if schedule.processes[row] not in NON_CLIENTS)
+        if table.get_present_columns(*VALUE_FIELDS):
+            rows = (row for row in rows if fs[row] in ARGUMENT_OPS)
+        else:
+            rows = (row for row in rows if fs[row] and fs[row] not in LOCK_OPS)
+        first = next(rows, None)
+        if first is None or any(table.has_cell(row, "value") for row in chain([first], rows)):
+            return
+        raise table.row_error(
+            first,
+            f"no {fs[first]} has a value. Specify the column with --columns value=NAME, or use "
+            "--columns value= if every value is null",
+        )
 
     def list_assumptions(self) -> tuple[str, ...]:
         """Return the notes, including those that result from iterating."""

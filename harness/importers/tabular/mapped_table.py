@@ -58,6 +58,7 @@ class MappedTable:
         field_columns: The name of the column that holds each op field.
         column_names: The names of the columns in the file.
         notes: A sentence for each assumption that was made.
+        cleared_columns: The columns in which `clear_cells` has emptied a cell.
     """
 
     def __init__(self, data: HistoryTable, mapping: ColumnMapping) -> None:
@@ -66,6 +67,7 @@ class MappedTable:
         self.field_columns: dict[str, str] = {}
         self.column_names = list(data.columns)
         self.notes = list(data.notes)
+        self.cleared_columns: set[str] = set()
 
     def get_cell(self, row: int, field: str) -> Any:
         return self.get_named_cell(row, self.field_columns.get(field, ""))
@@ -124,6 +126,8 @@ class MappedTable:
         empty: Any = None if self.data.is_typed else ""
         for columns in (self.data.columns, self.data.unstripped):
             for name in columns.keys() - names:
+                if text in map(str, columns[name]):
+                    self.cleared_columns.add(name)
                 columns[name] = [empty if str(cell) == text else cell for cell in columns[name]]
 
     def read_f(self, row: int) -> str:

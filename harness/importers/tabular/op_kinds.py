@@ -11,6 +11,7 @@ STORING_OPS = frozenset(
     {"write", "put", "cas", "add", "append", "enqueue", "push", "insert", "broadcast", "echo"}
 )
 ARITHMETIC_OPS = frozenset({"increment", "transfer", "insert"})
+ARGUMENT_OPS = STORING_OPS | ARITHMETIC_OPS  # Without their argument, these mean nothing.
 
 
 def is_read_only_txn(value: Any) -> bool:
