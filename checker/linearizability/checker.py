@@ -36,6 +36,7 @@ from weaklink.checker.linearizability.decide.scheduler import (
 )
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory, OperationTable
+from weaklink.checker.linearizability.omissions import find_omissions
 from weaklink.checker.linearizability.prove.messages.phrases import describe_op_at, get_call
 from weaklink.checker.linearizability.prove.messages.undecided import (
     format_undecided,
@@ -226,14 +227,18 @@ class LinearizabilityChecker(StagedChecker):
             assert stop_reason is not None
             message = format_undecided(stop_reason.message, history, len(keys), undecided_keys)
             yield CheckResult.unknown(replace(stop_reason, message=message), data)
-        elif self.find_linearization:
-            yield CheckResult(Verdict.VALID, None, data, omitted=(Detail.LINEARIZATION,))
-            from weaklink.checker.linearizability.witness import find_linearizations
-
-            found = msgspec.to_builtins(find_linearizations(history, model, encoded, budget))
-            yield CheckResult(Verdict.VALID, None, data | {"linearization": found})
         else:
-            yield CheckResult(Verdict.VALID, None, data)
+            gaps = find_omissions(
+                history, model, encoded, self.memory_limit, budget, is_imported=self.imported
+            )
+            result = CheckResult(Verdict.VALID, None, data, gaps=gaps)
+            if self.find_linearization:
+                yield replace(result, omitted=(Detail.LINEARIZATION,))
+                from weaklink.checker.linearizability.witness import find_linearizations
+
+                found = msgspec.to_builtins(find_linearizations(history, model, encoded, budget))
+                result = replace(result, data=data | {"linearization": found})
+            yield result
 
 
 class _KeyDecider:

@@ -229,6 +229,9 @@ class MultiKeyModel(Model):
       stands for read and `w` for write. The micro-operations execute in order and atomically. A
       failed transaction has no effect.
 
+    A read of several keys has found null in each requested key that its answer omits, and null
+    stands for an empty answer. A read without an argument has requested the keys in its answer.
+
     If no operation touches several keys, each key is checked independently.
 
     Args:
@@ -311,12 +314,8 @@ class MultiKeyModel(Model):
             return f"{'cas' if f == 'refused' else f} without a key takes a map {{key: value}}"
 
         response = UNKNOWN if result is UNKNOWN else result[1]
-        is_txn = f == "txn" or (op_key is None and _is_txn(argument))
-        if is_txn and response not in (UNKNOWN, None) and not _is_txn_result(argument, response):
-            return (
-                f"a {f} of [[f, key, value], ...] must return the same list, with the results "
-                "filled in"
-            )
+        if reason := self._validate_response(f, op_key, argument, response):
+            return reason
 
         for access in self.key_accesses(f, value, result):
             if access.f not in self._key_operations and access.f != "refused":
@@ -326,6 +325,22 @@ class MultiKeyModel(Model):
                 return "a cas takes [old, new]"
             if reason := self._key_model.validate_op(*access[1:]):
                 return reason
+        return None
+
+    def _validate_response(self, f: str, op_key: Any, argument: Any, response: Any) -> str | None:
+        """Require a response to say what was read. Only updates may be acknowledged with null."""
+        if response is UNKNOWN:
+            return None
+        if f == "txn" or (op_key is None and _is_txn(argument)):
+            has_reads = any(self._txn_aliases.get(name, name) == "read" for name, _, _ in argument)
+            if _is_txn_result(argument, response) or (response is None and not has_reads):
+                return None
+            return (
+                f"a {f} of [[f, key, value], ...] must return the same list, with the results "
+                "filled in"
+            )
+        if f == "read" and op_key is None and not _is_map(f, response):
+            return "a read without a key must return a map {key: value}"
         return None
 
     def format_state(self, state: Any) -> str:
@@ -361,11 +376,12 @@ class MultiKeyModel(Model):
             return self._split_txn(op_key, argument, response)
         if op_key is not None:
             return [KeyAccess(value_key(op_key), f, argument, response)]
-        if argument is None and type(response) is FrozenMap:
-            return [KeyAccess(value_key(key), f, None, observed) for key, observed in response]
         responses = (
             {value_key(key): item for key, item in response} if type(response) is FrozenMap else {}
         )
+        if f == "read" and response is not UNKNOWN:
+            found = {value_key(key): None for key, _ in argument or ()} | responses
+            return [KeyAccess(key, f, None, observed) for key, observed in found.items()]
         return [
             KeyAccess(value_key(key), f, requested, responses.get(value_key(key), UNKNOWN))
             for key, requested in argument or ()
@@ -392,6 +408,27 @@ class MultiKeyModel(Model):
             )
             for (f, key, argument), (_, _, observed) in zip(requested, responses, strict=True)
         ]
+
+
+def is_unrestricted_read(f: str, value: Any, result: Any) -> bool:
+    """Return whether an operation of a MultiKeyModel is an answered read that names no key."""
+    return f == "read" and value == (None, None) and result is not UNKNOWN
+
+
+class CompleteReadsModel(MultiKeyModel):
+    """A variant of `model` in which a read that names no key must return all that have a value."""
+
+    def __init__(self, model: MultiKeyModel) -> None:
+        super().__init__(model._key_model, model._initial_states)
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Apply an operation, or return None if it is illegal or omits a key that has a value."""
+        if is_unrestricted_read(f, value, result):
+            answered = {access.key for access in self.key_accesses(f, value, result)}
+            for key, key_state in (self._initial_states | state.states).items():
+                if key not in answered and self._key_model.step(key_state, f, None, None) is None:
+                    return None
+        return super().step(state, f, value, result)
 
 
 class MultiRegisterModel(MultiKeyModel):

@@ -84,7 +84,8 @@ class BankChecker(IndependentChecker):
 
     `transfer` takes `{from, to, amount}`, and `read` returns `{account: balance}`. A read is
     invalid if it has an unknown account, a null balance, a wrong total or a negative balance.
-    Transfers are not checked.
+    An account that a read omits holds 0, as in stores that delete empty accounts. Transfers are not
+    checked.
 
     Args:
         total: The expected total. None takes it from the first read, as elle-cli does.

@@ -18,6 +18,7 @@ from weaklink.checker.base.op_queries import (
     MalformedHistoryError,
     filter_calls,
     group_by,
+    is_list,
     ok_calls,
     sort_by_completion,
 )
@@ -133,6 +134,7 @@ def _index_txns(
     ambiguity = ""
     for call in calls:
         mops = _parse_micro_ops(call.last_op if call.is_ok else call.invoke)
+        _require_all_keys(call, mops)
         if [f for f, _, _ in mops] == ["w"]:
             key = value_key(mops[0][1])
             if not call.is_failed and writers.setdefault(key, call) is not call:
@@ -163,6 +165,17 @@ def _parse_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
             f'expected [["r", key, value], ...], not {formatting.format_value(mops)}', op.index
         )
     return mops  # type: ignore[no-any-return]
+
+
+def _require_all_keys(call: Call, micro_ops: Sequence[Sequence[Any]]) -> None:
+    """Raise MalformedHistoryError if `micro_ops` omit a key that the call's invocation has."""
+    if not is_list(call.invoke.value):
+        return
+    answered = {value_key(key) for _, key, _ in micro_ops}
+    for _, key, _ in _parse_micro_ops(call.invoke):
+        if value_key(key) not in answered:
+            message = f"the completion omits the key {formatting.format_value(key)}"
+            raise MalformedHistoryError(message, call.last_op.index)
 
 
 def _find_forks(reads: Sequence[_GroupRead]) -> list[tuple[_GroupRead, _GroupRead]]:
@@ -366,6 +379,7 @@ class SequentialChecker(IndependentChecker):
                     f"a read must return [key, [part, ...]], not {parts!r}", call.last_op.index
                 )
         rows = [(call, key, parts or []) for call, key, parts in rows]
+        _require_all_parts(rows)
         bad = [(call, key, parts) for call, key, parts in rows if _has_trailing_null(parts)]
         data: dict[str, Any] = {
             "all-count": sum(bool(parts) and None not in parts for _, _, parts in rows),
@@ -388,6 +402,16 @@ def _split_key_value(op: Op) -> tuple[Any, Any]:
             f"expected [key, value], not {formatting.format_value(op.value)}", op.index
         )
     return op.value[0], op.value[1]
+
+
+def _require_all_parts(rows: Sequence[tuple[Call, Any, Sequence[Any]]]) -> None:
+    """Raise MalformedHistoryError if a read lists some parts of its key, but fewer than another."""
+    for key_rows in group_by(rows, lambda row: value_key(row[1])).values():
+        count = max(len(parts) for _, _, parts in key_rows)
+        for call, _, parts in key_rows:
+            if 0 < len(parts) < count:
+                message = f"a read must list all {count} parts, with null for each absent one"
+                raise MalformedHistoryError(message, call.last_op.index)
 
 
 def _has_trailing_null(parts: Sequence[Any]) -> bool:

@@ -78,7 +78,7 @@ class KafkaChecker(IndependentChecker):
 
     Every anomaly makes the history invalid, except `int-send-skip` and, if any client subscribes,
     `poll-skip` and `nonmonotonic-poll`. The verdict is unknown if acknowledged messages were not
-    polled and no client polled to the end of their log.
+    polled and no client polled to the end of their log, or if a polled message has no known offset.
 
     Args:
         has_final_read: Whether the history should end with a read of all logs from their beginning:
@@ -137,6 +137,9 @@ class KafkaChecker(IndependentChecker):
             "nothing was polled", operation="poll"
         )
         unknown_reason = None if logs.first_readers else no_polls
+        if unplaced := _find_message_without_offset(logs):
+            message = f"{_format_message(*unplaced)} was polled, but no operation has its offset"
+            unknown_reason = FindingCode.MISSING_FIELD.finding(message, field="offset")
         if self._has_final_read and not final_read:
             message = "no client polled the logs from beginning to end after the last send"
             unknown_reason = FindingCode.NO_FINAL_READ.finding(message, count=len(logs.writers))
@@ -293,6 +296,8 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
             '["poll", {}]. For a test of Maelstrom, check the directory that also has history.txt'
         )
         raise MalformedHistoryError(message, call.last_op.index)
+    if call.is_ok and _count_sends(op.value) < _count_sends(call.invoke.value):
+        raise MalformedHistoryError("the completion omits a send of its invocation", op.index)
     sent: RecordsByKey = {}
     polled: RecordsByKey = {}
     for mop in op.value if isinstance(op.value, (list, tuple)) else [None]:
@@ -318,6 +323,12 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
     rebalances = history.details.get(op.index, {}).get("rebalance-log") or ()
     rebalanced = {format_key_name(key) for event in rebalances for key in event.get("keys") or ()}
     return KafkaTxn(call, sent, polled, rebalanced)
+
+
+def _count_sends(micro_ops: Any) -> int:
+    if not is_list(micro_ops):
+        return 0
+    return sum(is_list(micro_op, 3) and micro_op[0] == "send" for micro_op in micro_ops)
 
 
 def _iter_sent_keys(txns: Sequence[KafkaTxn]) -> Iterator[tuple[Any, Call]]:
@@ -640,6 +651,14 @@ def _find_unseen_messages(logs: KafkaLogIndex) -> UnseenMessages:
         if txn.call.is_ok and (key, value) not in logs.first_readers:
             unseen.setdefault(key, []).append(value)
     return unseen
+
+
+def _find_message_without_offset(logs: KafkaLogIndex) -> LogMessage | None:
+    """Return a polled message whose place in its log is unknown, so that no order can be wrong."""
+    for key, value in logs.first_readers:
+        if value not in logs.indexes.get(key, ()):
+            return key, value
+    return None
 
 
 def _find_final_read(all_txns: Sequence[KafkaTxn]) -> list[KafkaTxn]:

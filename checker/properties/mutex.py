@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import (
     MalformedHistoryError,
@@ -16,6 +17,7 @@ from weaklink.checker.base.op_queries import (
 )
 from weaklink.checker.base.proof_builder import ProofBuilder
 from weaklink.checker.base.violation import Violation, format_process, total_suffix
+from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
@@ -25,6 +27,10 @@ from weaklink.harness.history.formatting import format_value
 from weaklink.harness.history.history import Call, History
 
 MIN_REJECTIONS_IF_STUCK = 20  # Rejected acquires needed to conclude that the lock is stuck.
+_TOKENS_NOT_CHECKED = (
+    "tokens were not checked. If they must increase, set `fencing: true` in the workload, or use "
+    """--model 'lock:{"fencing": true}'"""
+)
 
 
 class LockHold(Struct, frozen=True):
@@ -73,6 +79,15 @@ class MutexChecker(IndependentChecker):
         self._lease = lease
         self._fencing = fencing
         self._session_bound = session_bound
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Check each lock. A pass says so if acquires returned numbers that were not compared."""
+        result = super().check(history, budget)
+        if self._fencing or result.verdict != Verdict.VALID:
+            return result
+        if all(as_int(call.result) is None for call in ok_calls(history.calls, "acquire")):
+            return result
+        return replace(result, data={**result.data, "statement": _TOKENS_NOT_CHECKED})
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """Check that one lock never had two holders, and that its fencing tokens increased.

@@ -24,7 +24,7 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.history.values import (
     SELF_KEYED_TYPES,
     format_key_name,
@@ -201,12 +201,12 @@ def _is_keyed_result(value: Any, key: Any) -> bool:
 
 
 def parse_amount(op: Op) -> int:
-    """Return an operation's value as an integer. Null means 0.
+    """Return an operation's value as an integer. As a result, null means 0.
 
     Raises:
         MalformedHistoryError: If the value has any other type.
     """
-    if op.value is None:
+    if op.value is None and op.type != INVOKE:
         return 0
     if type(op.value) is not int:
         hint = _SPLIT_HINT if isinstance(op.value, list) else ""
