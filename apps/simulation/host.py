@@ -36,6 +36,7 @@ from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.drivers.live.platforms.local.hosts import ReaperProcess
 from weaklink.harness.drivers.live.processes.child_env import child_environment
 from weaklink.harness.drivers.live.processes.libc import pidfd_open, pidfd_send_signal
+from weaklink.harness.drivers.live.processes.limit_mark import set_limit
 
 PRIVATE_HOME_VAR = "WEAKLINK_HOME"
 TURN_TIMEOUT_S = 60.0  # The limit on one turn, in real time.
@@ -221,6 +222,9 @@ class GuestProcess:
                 if shim_path
                 else None
             )
+            if forked:  # It is waiting to be scheduled.
+                with suppress(ProcessLookupError):
+                    set_limit(forked.pid, self.reaper.mark)
             self.popen = forked or seccomp.popen(
                 command,
                 stdin=subprocess.DEVNULL,

@@ -5,7 +5,7 @@ The first argument is the directory for these files. The processes are:
 - "first" starts the others.
 - "child" starts a new session, as PostgreSQL's processes do.
 - "orphan" outlives its parent.
-- "daemon" is an orphan that also clears its environment, as Redis does.
+- "daemon" is an orphan that also clears its environment and closes its files.
 - "forking" repeatedly starts a short-lived child.
 """
 
@@ -33,6 +33,7 @@ def spawn_child(directory: Path, name: str) -> None:
     if name in ("orphan", "daemon") and os.fork():
         os._exit(0)
     if name == "daemon":
+        os.closerange(3, 1024)
         os.execve(sys.executable, [sys.executable, __file__, str(directory), name], {})
     while name == "forking":
         if not (child := os.fork()):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -59,9 +60,12 @@ for line in sys.stdin:
 ClientCommand = Callable[[list[str]], dict[str, Any]]
 # Writes its environment to the file in its first argument.
 DUMP_ENV_SOURCE = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
-SPAWN_DAEMON_SOURCE = (
-    "import subprocess, sys; subprocess.Popen(['sleep', sys.argv[1]], start_new_session=True)"
-)
+# Leaves a process with a new session, an empty environment, and none of its parent's files.
+SPAWN_DAEMON_SOURCE = """
+import subprocess, sys
+streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+subprocess.Popen(["sleep", sys.argv[1]], start_new_session=True, env={}, **streams)
+"""
 # Runs a command with unshare(2) forbidden, as in a default Docker container.
 WITHOUT_NAMESPACES = """
 import ctypes, os, platform, struct, sys
@@ -288,15 +292,17 @@ def find_sleep_pids(duration: str) -> list[int]:
     return pids
 
 
-def check_background_processes_end(driver: str, is_killed: bool, call: ClientCommand) -> None:
+def check_background_processes_end(
+    driver: str, is_killed: bool, call: ClientCommand, prefix: tuple[str, ...] = ()
+) -> None:
     duration = f"600.{uuid.uuid4().int % 10**9}"
 
     def daemon(name: str) -> list[str]:
-        start = f"env -i setsid sleep {duration} </dev/null >/dev/null 2>&1 &"
-        return ["sh", "-c", f"{start} touch {Path.cwd()}/results/current/{name}.started"]
+        start = shlex.join([sys.executable, "-c", SPAWN_DAEMON_SOURCE, duration])
+        return ["sh", "-c", f"{start}; touch {Path.cwd()}/results/current/{name}.started"]
 
     write_plan(
-        f"import subprocess; subprocess.Popen(['sleep', '{duration}'], start_new_session=True)",
+        f"import subprocess; subprocess.run({daemon('node')})",
         {"post_start": daemon("post_start")},
         {
             "migrate": {
@@ -310,9 +316,10 @@ def check_background_processes_end(driver: str, is_killed: bool, call: ClientCom
         concurrency=1,
         rate=10,
     )
-    with subprocess.Popen([*WEAKLINK, "run", "plan.yaml", "--driver", driver]) as controller:
+    command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver]
+    with subprocess.Popen(command) as controller:
         try:
-            wait_until(lambda: len(list(Path("results/current").glob("*.started"))) == 3)
+            wait_until(lambda: len(list(Path("results/current").glob("*.started"))) == 4)
             if is_killed:
                 wait_until(lambda: len(find_sleep_pids(duration)) >= 4)
                 controller.kill()
@@ -326,9 +333,13 @@ def check_background_processes_end(driver: str, is_killed: bool, call: ClientCom
                 os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.parametrize("is_killed", [False, True], ids=["finished", "killed"])
-def test_background_processes_end_with_the_run(is_killed: bool) -> None:
-    check_background_processes_end("live", is_killed, run_in_client)
+@pytest.mark.parametrize(
+    ("prefix", "is_killed"),
+    [((), False), ((), True), (CONFINED, True)],
+    ids=["finished", "killed", "killed-without-namespaces"],
+)
+def test_background_processes_end_with_the_run(prefix: tuple[str, ...], is_killed: bool) -> None:
+    check_background_processes_end("live", is_killed, run_in_client, prefix)
 
 
 def check_command_file(driver: str) -> None:

@@ -38,7 +38,7 @@ LINUX_NAMES = {
 }
 LINUX_SYMBOLS = {"capset", "memfd_create", "personality", "prctl", "setns", "umount2", "unshare"}
 LINUX_PATH = re.compile(
-    r"/(proc|sys|dev/shm|dev/fuse)(/.*)?|.*bin/(ip|iptables|nft|nsenter|tc|unshare)"
+    r"/(proc|sys|dev/shm|dev/fuse)(/.*)?|.*bin/(ip|iptables|nft|nsenter|prlimit|tc|unshare)"
 )
 IP_MINTTL = 21
 TCP_INFO = 11

@@ -19,6 +19,7 @@ from weaklink.harness.drivers.live.platforms.capability_probe import (
     python_path_variables,
     search_path,
 )
+from weaklink.harness.drivers.live.processes.limit_mark import wrap_with_limit
 from weaklink.harness.drivers.live.processes.process_tree import MARK_VARIABLE, open_mark
 from weaklink.harness.drivers.live.processes.spawned_command import SpawnedCommand, spawn_command
 
@@ -111,7 +112,8 @@ async def start_command(
         options |= {"env": environment, "pass_fds": mark_fds, "start_new_session": True}
         if isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):  # As in a simulation.
             return await asyncio.create_subprocess_exec(*command, **options)
-        return await spawn_command(command, **options)
+        marked_command = wrap_with_limit(command, environment, options.get("cwd"))
+        return await spawn_command(marked_command, **options)
 
 
 def private_home_variables(directory: str) -> dict[str, str]:

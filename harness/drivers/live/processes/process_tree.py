@@ -5,10 +5,13 @@ sessions, and children may outlive their parents. Instead, the process table is 
 until every process in the tree is in the desired state.
 
 A process belongs to the tree if its parent does, if another process in its session does, or if it
-has the tree's *mark*. The mark is a unique string that descendants inherit both as an environment
-variable and as the name of an open memfd. Both are needed, because a daemon leaves its parent and
-session, and some (Redis) overwrite their environment. Only a daemon that also closes all its files
-is missed. Without /proc, as on macOS, only the variable is visible.
+has the tree's *mark*. The mark is a unique string that descendants inherit in three forms: as an
+environment variable, as the name of an open memfd, and as the number in their soft RLIMIT_RSS.
+A daemon leaves its parent and session, and may replace its environment and close its files, but it
+has no reason to change a limit that Linux ignores. The limit needs no privileges, and unlike an
+adoption by a subreaper, it says which node of which run a process belongs to. The other forms cover
+a process that has no limit yet, or cannot get one; see limit_mark.py. Without /proc, as on macOS,
+only the variable is visible.
 
 A node's tracker is never stopped, because a thread that waits for its answer could not stop.
 
@@ -31,6 +34,9 @@ STOP_TIMEOUT_S = 5.0  # Also applies to resuming.
 # Generous, because a process that is blocked on a slow disk cannot exit until its I/O completes.
 KILL_TIMEOUT_S = 60.0
 POLL_INTERVAL_S = 0.001
+# In bytes. The limit of a mark is above any real one, and fits a signed 64-bit integer.
+MIN_MARK_LIMIT = 2**62
+MARK_LIMIT_COUNT = 2**61 - 1  # A prime, so that each character of the mark changes the remainder.
 
 TreeRoot = tuple[int, str]  # (pid, mark) of the process that was started
 NO_PID = -1  # The pid of a root whose processes are identified only by their mark.
@@ -41,10 +47,10 @@ class ProcessTableEntry:
 
     `state` is its one-letter state in /proc, where "T" and "t" mean stopped. `ps_command` is the
     command line and the environment, if the row is from `ps`. `start_time` is in clock ticks since
-    the boot, or 0 if it is unknown.
+    the boot, and `rss_limit` is its soft RLIMIT_RSS. Both are 0 if they are unknown.
     """
 
-    __slots__ = ("is_stopped", "parent", "pid", "ps_command", "session", "start_time")
+    __slots__ = ("is_stopped", "parent", "pid", "ps_command", "rss_limit", "session", "start_time")
 
     def __init__(
         self,
@@ -54,6 +60,7 @@ class ProcessTableEntry:
         state: str,
         ps_command: bytes = b"",
         start_time: int = 0,
+        rss_limit: int = 0,
     ) -> None:
         self.pid = pid
         self.parent = parent
@@ -61,6 +68,7 @@ class ProcessTableEntry:
         self.is_stopped = state in "Tt"
         self.ps_command = ps_command
         self.start_time = start_time
+        self.rss_limit = rss_limit
 
 
 def list_tree(pid: int) -> list[int]:
@@ -251,6 +259,11 @@ def _stop_all(scanner: _TreeScanner) -> dict[int, ProcessTableEntry]:
             _wait_or_time_out(deadline)
 
 
+def encode_as_limit(mark: str) -> int:
+    """Return the soft RLIMIT_RSS that stands for a mark."""
+    return MIN_MARK_LIMIT + int.from_bytes(mark.encode()) % MARK_LIMIT_COUNT
+
+
 @contextlib.contextmanager
 def open_mark(mark: str) -> Iterator[tuple[int, ...]]:
     """Open an in-memory file named after `mark`, for a child process to inherit.
@@ -284,6 +297,7 @@ class _TreeScanner:
     def __init__(self, roots: Collection[TreeRoot], excluded_session: int | None = None) -> None:
         self._excluded_session = excluded_session
         self._marks = [f"{MARK_VARIABLE}={mark}".encode() for _, mark in roots if mark]
+        self._limits = {encode_as_limit(mark) for _, mark in roots if mark}
         self._root_pids = [pid for pid, _ in roots]
         self._member_ids = {pid for pid, _ in roots}  # Both pids and session IDs.
         self._unrelated_pids = {os.getpid()}
@@ -326,10 +340,12 @@ class _TreeScanner:
     def is_marked(self, process: ProcessTableEntry) -> bool:
         """Return whether a process has inherited the unique marker of one of the root processes.
 
-        The marker is looked for in its environment and in the names of its open files.
+        The marker is looked for in its limits, its environment and the names of its open files.
         """
         if not self._marks:
             return False
+        if process.rss_limit in self._limits:
+            return True
         environ = process.ps_command or _read_proc_file(f"/proc/{process.pid}/environ")
         if any(mark in environ for mark in self._marks):
             return True
@@ -372,7 +388,12 @@ def _read_process_entry(pid: int) -> ProcessTableEntry | None:
         return None
     state, parent_pid, _, session_id = fields[:4]
     return ProcessTableEntry(
-        pid, int(parent_pid), int(session_id), state, start_time=int(fields[19])
+        pid,
+        int(parent_pid),
+        int(session_id),
+        state,
+        start_time=int(fields[19]),
+        rss_limit=int(fields[22]),
     )
 
 

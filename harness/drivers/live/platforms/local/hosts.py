@@ -58,6 +58,7 @@ from weaklink.harness.drivers.live.processes.child_env import (
     private_home_variables,
     set_run_variables,
 )
+from weaklink.harness.drivers.live.processes.limit_mark import set_limit, wrap_with_limit
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.history.node_state import NodeId
 
@@ -146,6 +147,12 @@ class LocalHost(LocalCallMixin):
         if spec.module:
             import_variables = make_import_variables()
             command = (sys.executable, "-P", "-m", spec.module, spec.name, *map(str, fds))
+        environment = {
+            **self._reaper.environment,
+            **import_variables,
+            **spec.environment,
+            process_tree.MARK_VARIABLE: mark,
+        }
         log_command(self.name, command)
         with (
             Path(spec.log_path).open("ab") as log,
@@ -158,18 +165,13 @@ class LocalHost(LocalCallMixin):
         ):
             stdin, stdout = spec.stdio or (subprocess.DEVNULL, log.fileno())
             return subprocess.Popen(
-                command,
+                wrap_with_limit(command, environment, spec.cwd),
                 stdin=stdin,
                 stdout=stdout,
                 stderr=log,
                 pass_fds=(*fds, *mark_fds, *spec.inherited_fds),
                 start_new_session=True,
-                env={
-                    **self._reaper.environment,
-                    **import_variables,
-                    **spec.environment,
-                    process_tree.MARK_VARIABLE: mark,
-                },
+                env=environment,
                 cwd=spec.cwd or None,
             )
 
@@ -214,7 +216,7 @@ class LocalHost(LocalCallMixin):
             unshare.ambient_capabilities(),
         ):
             process = subprocess.Popen(
-                command,
+                wrap_with_limit(command, environment),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -528,7 +530,7 @@ class ReaperProcess:
         """Have the one child started within the context killed if the controller dies meanwhile.
 
         This is for a child that has the run's unique marker only in its environment, where the
-        marker is not visible before exec.
+        marker is not visible before exec. The child also gets the marker's limit.
 
         Args:
             prepare: A function that the child calls before exec, or None.
@@ -542,6 +544,7 @@ class ReaperProcess:
             with contextlib.suppress(OSError):  # The reaper is being restarted.
                 os.write(self._pipe, b"^%d\n" % os.getpid())
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # As Popen had set it.
+            set_limit(0, self.mark)
             if prepare:
                 prepare()
 
