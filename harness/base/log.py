@@ -14,11 +14,11 @@ from pathlib import Path
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.base.secret_values import URL_PASSWORD
 
 LOGGER = logging.getLogger("weaklink")
 COMMAND_LOGGER = LOGGER.getChild("commands")
 
-_URL_PASSWORD = re.compile(r"(://[^/:@\s]*:)[^/\s]+@")
 _COMMAND_AT_LINE_START = re.compile(r"^([^\S\n]*):(?=:.*::)", re.MULTILINE)
 _redactors: list[Callable[[str], str]] = []
 _quiet = False
@@ -85,9 +85,10 @@ def is_verbose() -> bool:
 def log_warning(text: str) -> None:
     """Log a problem that does not stop the work. By default, it appears on standard error.
 
-    The text may come from untrusted files, so its control characters are escaped.
+    The text may come from untrusted files, so its control characters are escaped. Secrets are
+    redacted.
     """
-    printable = "\n".join(map(_escape_unprintable, text.split("\n")))
+    printable = "\n".join(map(_escape_unprintable, redact(text).split("\n")))
     LOGGER.warning("%s", escape_workflow_commands(printable))
 
 
@@ -126,7 +127,7 @@ def redact(text: str) -> str:
     """Return `text` with registered secrets and the passwords in URLs masked, as `***`."""
     for redactor in tuple(_redactors):
         text = redactor(text)
-    return _URL_PASSWORD.sub(r"\1***@", text) if "@" in text else text
+    return URL_PASSWORD.sub(r"\g<user>***@", text) if "@" in text else text
 
 
 def register_secret(secret: str) -> None:

@@ -13,11 +13,22 @@ SECRET_STEMS = (
 _WORDS = "(?<![a-z])(?:auth|authorization|cookie|salt|jwt|pat|pw|dsn|webhook)|(?<!by)pass"
 # SESSION_ID is a secret, but SESSION_TIMEOUT is a setting.
 _ENDINGS = "session|cookie|csrf|xsrf|jwt|authorization|(?<![a-z])(?:auth|sid)"
+# The last word of a name that describes a credential, or its use, instead of holding it.
+_SETTING_WORDS = (
+    "count|length|len|size|bits|bytes|limit|max|min|rate|ratio|range|space|rounds|iterations|cost"
+    "|attempts|retries|ttl|timeout|lifetime|age|expiry|expires(?:_in)?|expiration|interval|leeway"
+    "|ms|secs|seconds|minutes|hours|days|mode|type|kind|method|scheme|format|version|distribution"
+    "|algorithm|alg|backend|provider|driver|policy|samesite|issuer|audience|name|prefix"
+    "|file|path|dir|domain|host|port"
+)
 
 _AT_END = re.compile(
     rf"(?i)(?:(?:{SECRET_STEMS}|{_ENDINGS})s?[-_]?(?:id|key|value)?|(?:{_WORDS})(?:[-_]?key)?)$"
 )
 _ANYWHERE = re.compile(rf"(?i){SECRET_STEMS}|(?:{_WORDS}|(?<![a-z])key)(?![a-z])")
+_SETTING = re.compile(
+    rf"(?i)_(?:{_SETTING_WORDS})$|(?:^|_)(?:max|min|num)_(?:\w+_)?(?:tokens|keys)$"
+)
 
 
 @lru_cache(1024)  # Every header and member of every HTTP message is tested.
@@ -37,3 +48,8 @@ def contains_secret_word(name: str) -> bool:
 def is_secret_variable(name: str) -> bool:
     """Return whether the name of an environment variable suggests a secret."""
     return is_secret_field(name) or contains_secret_word(name)
+
+
+def is_setting_name(name: str) -> bool:
+    """Return whether a variable is named like a setting, as TOKEN_TTL and MAX_TOKENS are."""
+    return bool(_SETTING.search(name))

@@ -22,13 +22,13 @@ from weaklink.harness.base.options import (
     OsString,
     convert_options,
 )
+from weaklink.harness.base.secret_values import find_secret_names
 from weaklink.harness.plan.external_references import (
     SERVER,
     find_external_target,
     find_host_variables,
 )
 from weaklink.harness.plan.schema import PROGRAM, SERVICES, Plan
-from weaklink.harness.plan.secret_variables import find_secret_names
 from weaklink.nemesis.targets import list_names, parse_targets
 
 IMPLICIT_FILE = ".env"  # Many frameworks load it from their working directory.
@@ -128,8 +128,8 @@ def check_program_files(plan: Plan) -> tuple[list[OptionError], list[ValidationI
     return errors, issues
 
 
-def find_file_secrets(plan: Plan) -> Iterator[tuple[str, str]]:
-    """Yield the name and value of each secret in the env files of a plan's programs."""
+def find_file_secrets(plan: Plan) -> Iterator[tuple[str, str, SourceLocation]]:
+    """Yield the name, value and location of each secret in the env files of a plan's programs."""
     for _, sources in _list_sources(plan):
         with suppress(OptionError):  # The program cannot start, so it does not see the secrets.
             for definitions in _read_files(sources):
@@ -137,7 +137,7 @@ def find_file_secrets(plan: Plan) -> Iterator[tuple[str, str]]:
                     name: restore_braces(definitions.values[name]) for name in definitions.locations
                 }
                 for name in sorted(find_secret_names(values, plan.secrets)):
-                    yield name, values[name]
+                    yield name, values[name], definitions.locations[name]
 
 
 def _may_target(options: Mapping[str, Any], program: OptionPath) -> bool:

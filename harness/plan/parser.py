@@ -22,7 +22,6 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode, OptionError, Options, convert_fields
 from weaklink.harness.interfaces.system import MAX_NODES, is_import_path
-from weaklink.harness.plan.declared_secrets import check_declared_secrets
 from weaklink.harness.plan.matrix import MatrixCell, PlanMatrix
 from weaklink.harness.plan.matrix_options import MatrixDisplay
 from weaklink.harness.plan.migration import migrate_plan
@@ -43,12 +42,14 @@ from weaklink.harness.plan.schema import (
     derive_name,
     is_episodic,
 )
+from weaklink.harness.plan.secret_refusals import check_secrets
 from weaklink.harness.plan.secret_variables import collect_file_variables, record_variables
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.template_fields import protect_variables
 from weaklink.harness.plan.yaml_source import (
     FieldOverride,
     PlanNode,
+    UnexpandedEnviron,
     apply_override,
     build_tree,
     list_top_level_keys,
@@ -273,7 +274,10 @@ class PlanDraft:
             for section in plan.sections:
                 plan = section.complete(plan, tree)
                 errors += section.check(plan, tree)
-            errors += check_declared_secrets(plan, tree, self._environ)
+
+        issues = self._issues + _locate_errors(tree, errors, self._issues)
+        if plan and not isinstance(self._environ, UnexpandedEnviron):
+            issues += check_secrets(plan, tree)
 
         if plan and self._source_cell:
             plan = replace(plan, source_cell=self._source_cell)
@@ -281,7 +285,7 @@ class PlanDraft:
                 plan = replace(plan, wait_until_ready=True)
         if plan and self._cell:
             plan = replace(plan, cell=self._cell, matrix_display=self._matrix_display)
-        return ParsedPlan(plan, tree, self._issues + _locate_errors(tree, errors, self._issues))
+        return ParsedPlan(plan, tree, issues)
 
     def _include_files(self) -> None:
         self._include_file("system")

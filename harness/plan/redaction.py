@@ -1,7 +1,8 @@
 """Keep secrets from the environment out of a run's saved results.
 
-secret_variables.py decides which variables are secrets. Each is replaced with its placeholder, such
-as `${TOKEN}`, in the history, in verdicts, and in files that nodes wrote.
+base/secret_values.py decides which variables are secrets, and secret_refusals.py refuses those that
+cannot be redacted. Each is replaced with its placeholder, such as `${TOKEN}`, in the history, in
+verdicts, in errors, and in files that nodes wrote.
 
 A token or cookie that a client receives is replaced with a pseudonym, such as `<secret-3>`. Equal
 values get equal pseudonyms and different values different ones, so checkers can still compare them.
@@ -17,34 +18,38 @@ import re
 import shutil
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from enum import Enum
 from itertools import count
 from pathlib import Path
 from typing import Any, TypeVar
-from urllib.parse import quote, quote_plus, unquote
+from urllib.parse import quote, quote_plus
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.captured_secrets import MIN_CAPTURED_LENGTH, is_ordinary_value
-from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo
+from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, WeaklinkError
 from weaklink.harness.base.file_names import RUN_LOG_FILE
-from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.base.secret_names import is_secret_variable
+from weaklink.harness.base.literal_braces import protect_braces
+from weaklink.harness.base.log import redacting
+from weaklink.harness.base.secret_values import (
+    MIN_SECRET_LENGTH,
+    find_passwords,
+    is_redactable,
+    is_secret,
+    list_lines,
+)
 from weaklink.harness.history.op import ASSERTION_F, INVOKE, LOGGED_F, NEMESIS, Op
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.env_files import find_file_secrets
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD
-from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 from weaklink.nemesis.catalog import EXEC
 
 T = TypeVar("T")
 
 _ZERO_RUN = bytes(256)
 _ZEROS = re.compile(b"\0*")
-_NUMBER = re.compile(r"-?\d+(\.\d+)?")
 _MATCHES_NOTHING = r"\A(?!)"
 
 # Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
@@ -105,24 +110,21 @@ class _SubstringIndex:
         return self._candidates.sub(replace_in_candidate, text)
 
 
-def is_redactable(text: str) -> bool:
-    """Return whether a secret is distinctive enough to be replaced wherever it occurs."""
-    return len(text) >= MIN_SECRET_LENGTH and not _NUMBER.fullmatch(text)
+def _list_secret_parts(plan: Plan) -> Iterator[tuple[str, str]]:
+    """Yield each text to search for, with the name of its variable."""
+    from_files = [(name, value) for name, value, _ in find_file_secrets(plan)]
+    for name, value in (*from_files, *plan.secret_values.items()):
+        for part in _split_secret(value):
+            yield name, part
+            yield name, protect_braces(part)  # As in a template.
 
-
-def _find_shell_secrets(plan: Plan) -> list[tuple[str, str]]:
-    """Return the declared secrets, and those that a plan's Python code could read.
-
-    The plan need not use a declared secret itself: it may be part of another variable.
-    """
-    names = set(plan.secrets)
+    # A plan's Python code may read any variable. Most belong to other programs, so they are no
+    # reason to refuse the plan, or to replace ordinary words.
     if any(section.reads_environment(plan) for section in plan.sections):
-        names.update(
-            name
-            for name, value in os.environ.items()
-            if is_secret_variable(name) and not is_ordinary_value(value)
-        )
-    return [(name, os.environ[name]) for name in sorted(names) if name in os.environ]
+        for name, value in sorted(os.environ.items()):
+            if is_secret(name, value, declared=()):
+                parts = _split_secret(value)
+                yield from ((name, part) for part in parts if not is_ordinary_value(part))
 
 
 class SecretRedactor:
@@ -133,17 +135,7 @@ class SecretRedactor:
     """
 
     def __init__(self, plan: Plan) -> None:
-        from_shell = [
-            variable
-            for (_, text), written in plan.variables.items()
-            for variable in extract_variable_values(text, written)
-        ]
-        candidates = [
-            (name, part)
-            for name, value in (*find_file_secrets(plan), *from_shell, *_find_shell_secrets(plan))
-            for part in (*_split_secret(value), *_split_secret(restore_braces(value)))
-            if is_redactable(part)
-        ]
+        candidates = list(_list_secret_parts(plan))
         saved = dump_plan(plan) if candidates else ""
         self._placeholders = {
             variant: f"${{{name}}}"
@@ -153,7 +145,7 @@ class SecretRedactor:
         }
 
         longest_first = sorted(self._placeholders, key=len, reverse=True)
-        pattern = "|".join(map(_make_pattern, longest_first)) or _MATCHES_NOTHING
+        pattern = "|".join(map(re.escape, longest_first)) or _MATCHES_NOTHING
         self._text_pattern = re.compile(pattern)
         self._bytes_pattern = re.compile(os.fsencode(pattern))
         self._variable_bytes = list(map(os.fsencode, longest_first))
@@ -192,6 +184,30 @@ class SecretRedactor:
     def redact(self, value: T) -> T:
         """Return `value` with secrets replaced in all the strings that it contains."""
         return self._redact_value(value) if self else value
+
+    @contextmanager
+    def guard_output(self) -> Iterator[None]:
+        """Redact what is logged within a `with` block, and any exception that leaves it."""
+        try:
+            with redacting(self.redact):
+                yield
+        except BaseException as error:
+            if self:
+                self._redact_exception(error, set())
+            raise
+
+    def _redact_exception(self, error: BaseException, seen: set[int]) -> None:
+        """Redact an exception in place, and those that its traceback shows."""
+        seen.add(id(error))
+        error.args = self._redact_value(error.args)
+        if hasattr(error, "__notes__"):
+            error.__notes__ = self._redact_value(error.__notes__)
+        if isinstance(error, WeaklinkError):
+            error.info = self._redact_value(error.info)
+        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        for other in (error.__cause__, error.__context__, *members):
+            if other is not None and id(other) not in seen:
+                self._redact_exception(other, seen)
 
     def note_sent_values(self, op: Op) -> None:
         """Remember the fields of an invocation, which are no secrets if a server echoes them."""
@@ -389,12 +405,9 @@ def _list_directory(path: Path) -> list[Path]:
         return []
 
 
-def _split_secret(value: str) -> Iterator[str]:
-    """Yield the parts of a secret to search for: each line, and any password in it."""
-    for line in value.splitlines():
-        yield line.strip()
-        for password in (*URL_PASSWORD.findall(line), *DSN_PASSWORD.findall(line)):
-            yield from (password, unquote(password))
+def _split_secret(value: str) -> list[str]:
+    """Return the parts of a secret to search for: each line, and any password in it."""
+    return [*list_lines(value), *filter(is_redactable, find_passwords(value))]
 
 
 def _encode_variants(text: str) -> set[str]:
@@ -422,12 +435,3 @@ def _encode_base64_fragments(text: str) -> set[str]:
         end = len(data) * 8 // 6
         fragments.add(b64encode(data).decode()[start:end])
     return fragments
-
-
-def _make_pattern(text: str) -> str:
-    """Return a regular expression that finds the secret `text`.
-
-    A short lowercase word matches only as a whole word, so "strict" does not match "restricted".
-    """
-    is_word = text.isalpha() and text.islower() and len(text) < 2 * MIN_SECRET_LENGTH
-    return f"(?<![a-z]){text}(?![a-z])" if is_word else re.escape(text)

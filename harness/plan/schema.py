@@ -701,6 +701,7 @@ class Plan(PlanDocument):
             `PlanNode.collect_variables`.
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
+        secret_values: The values of the secret variables that the plan uses or declares.
         sections: The keys that optional packages define.
         cell: The overrides that select this plan from a matrix, if it runs as part of one.
         source_cell: The labels of the cell that the plan comes from, in every dimension. Unlike
@@ -714,6 +715,7 @@ class Plan(PlanDocument):
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     shell_variables: Mapping[str, str | None] = {}
+    secret_values: Mapping[str, str] = {}
     sections: tuple[PlanSection, ...] = msgspec.field(default_factory=list_default_sections)
     cell: tuple[FieldOverride, ...] = ()
     source_cell: Mapping[str, str] = {}

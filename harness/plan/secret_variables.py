@@ -1,4 +1,4 @@
-"""Decide which environment variables are secrets. docs/plans.md states the rules."""
+"""Record the variables of a plan, and keep the secret ones apart from those that are saved."""
 
 from __future__ import annotations
 
@@ -8,51 +8,21 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.literal_braces import protect_braces, restore_braces
-from weaklink.harness.base.secret_names import is_secret_variable
+from weaklink.harness.base.secret_values import find_secret_names
 from weaklink.harness.interfaces.system import is_import_path
 from weaklink.harness.plan.dump import stable_field_path
 from weaklink.harness.plan.schema import Plan, list_implied_systems
 from weaklink.harness.plan.yaml_source import (
-    MIN_SECRET_LENGTH,
     PlanNode,
     UnexpandedEnviron,
     expand_selected,
+    find_variable_defaults,
     find_variable_names,
 )
 
-URL_PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@")
-DSN_PASSWORD = re.compile(r"(?i)\b(?:password|pwd)=([^\s;&]+)")
-_CREDENTIAL = re.compile(r"PRIVATE KEY-----|^(Bearer|Basic) \S+$")
 # A saved run can be checked without these fields of its plan, so they may hold secrets.
 _SECRET_FIELD = re.compile(r"\.logs$|\.nemesis\.command\b|\.driver_options\b")
 _SECRET_PROGRAM_FIELD = re.compile(r"\.system\.(?!name$)|\.nemesis\.to\b")
-
-
-def find_secret_names(variables: Mapping[str, str], declared: Collection[str]) -> set[str]:
-    """Return the names of the `variables` that are `declared` secret, or look like secrets.
-
-    A variable whose value contains a secret is a secret too.
-
-    >>> values = {"BUG": "1", "DB": "mysql://me:hunter2@db", "LOGIN": "me hunter2", "PIN": "1"}
-    >>> sorted(find_secret_names(values, ["PIN"]))
-    ['DB', 'LOGIN', 'PIN']
-    """
-    names = {
-        name
-        for name, value in variables.items()
-        if name in declared
-        or is_secret_variable(name)
-        or any(pattern.search(value) for pattern in (URL_PASSWORD, DSN_PASSWORD, _CREDENTIAL))
-    }
-    parts = [
-        part
-        for name in names
-        for part in (variables[name], *URL_PASSWORD.findall(variables[name]))
-        if len(part) >= MIN_SECRET_LENGTH
-    ]
-    return names | {
-        name for name, value in variables.items() if any(part in value for part in parts)
-    }
 
 
 def collect_file_variables(tree: PlanNode, environ: Mapping[str, str]) -> dict[str, str | None]:
@@ -60,10 +30,12 @@ def collect_file_variables(tree: PlanNode, environ: Mapping[str, str]) -> dict[s
 
     A command that reads the file needs them all, even those in other cells or in replaced values.
     """
-    names = find_variable_names(tree.collect_variables().values())
+    source_texts = tree.collect_variables().values()
+    names = find_variable_names(source_texts)
     if not names:
         return {}
-    secret_names = _select_secret_names(names, list(_find_declared_secrets(tree)), environ)
+    declared = list(_find_declared_secrets(tree))
+    secret_names = _select_secret_names(names, declared, source_texts, environ)
     return {
         name: None if name in secret_names else environ[name] for name in names if name in environ
     }
@@ -80,7 +52,7 @@ def _find_declared_secrets(node: PlanNode, *, is_declaration: bool = False) -> I
 def record_variables(
     plan: Plan, tree: PlanNode, environ: Mapping[str, str], file_variables: Mapping[str, str | None]
 ) -> Plan:
-    """Return the plan with its `variables` and `shell_variables`.
+    """Return the plan with its `variables`, `shell_variables` and `secret_values`.
 
     Args:
         plan: A newly converted plan.
@@ -90,7 +62,9 @@ def record_variables(
     """
     expansions = tree.collect_variables()
     names = find_variable_names(expansions.values())
-    secret_names = _select_secret_names([*names, *file_variables], plan.secrets, environ)
+    secret_names = _select_secret_names(
+        [*names, *file_variables], plan.secrets, expansions.values(), environ
+    )
     public = {name: environ.get(name) for name in names if name not in secret_names}
     in_templates = {
         name: protect_braces(value) if value else value for name, value in public.items()
@@ -104,22 +78,41 @@ def record_variables(
             public_values = in_templates if has_protected_braces else public
             variables[stable_field_path(field), value] = expand_selected(written, public_values)
 
-    shell_variables = {name: public.get(name) for name in names if name in environ}
+    # A declared secret is needed even if the plan does not use it: it may be part of another value.
+    set_names = [name for name in (*names, *plan.secrets) if name in environ]
+    shell_variables = {name: public.get(name) for name in set_names}
     for name, file_value in file_variables.items():
         shell_variables.setdefault(name, None if name in secret_names else file_value)
-    return replace(plan, variables=variables, shell_variables=shell_variables)
+
+    secret_values = {}
+    if not isinstance(environ, UnexpandedEnviron):
+        secret_values = {name: environ[name] for name in set_names if name in secret_names}
+    return replace(
+        plan, variables=variables, shell_variables=shell_variables, secret_values=secret_values
+    )
 
 
 def _select_secret_names(
-    names: Sequence[str], declared: Sequence[str], environ: Mapping[str, str]
+    names: Sequence[str],
+    declared: Sequence[str],
+    source_texts: Collection[str],
+    environ: Mapping[str, str],
 ) -> set[str]:
-    """Return those of the variables `names` that are `declared` secret or look like secrets."""
+    """Return those of the variables `names` and `declared` that are secrets.
+
+    An undeclared variable is none if its value is the default that `source_texts` give it.
+    """
     if isinstance(environ, UnexpandedEnviron):  # The values are unknown.
         return set(names)
+    defaults = find_variable_defaults(source_texts)
     # A declared secret may also be part of a variable that the plan uses.
-    return find_secret_names(
-        {name: environ.get(name, "") for name in (*names, *declared)}, declared
-    )
+    values = {name: environ.get(name, "") for name in (*names, *declared)}
+    candidates = {
+        name: value
+        for name, value in values.items()
+        if name in declared or (name, value) not in defaults
+    }
+    return find_secret_names(candidates, declared)
 
 
 def _may_hold_secret(plan: Plan, field: str) -> bool:

@@ -22,6 +22,7 @@ from weaklink.harness.base.input_limits import (
 )
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionCode, OptionPath, describe_value, format_path
+from weaklink.harness.base.secret_values import MIN_SECRET_LENGTH
 from weaklink.harness.interfaces.system import plugin_import_path
 
 if TYPE_CHECKING:
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 _VARIABLE = re.compile(
     r"\$(?P<escaped>\$\{)|\$\{(?P<name>\w+)(?::-(?P<default>(?:\{[^{}]*\}|[^}])*))?\}"
 )
-MIN_SECRET_LENGTH = 6  # Shorter values match unrelated text too often to be redacted.
 MAX_NUMBER = 1e300
 OUT_OF_RANGE_MESSAGE = "expected a finite number below 1e300"
 _SURROGATE = re.compile("[\ud800-\udfff]")  # Half of a UTF-16 surrogate pair.
@@ -192,17 +192,14 @@ def find_variable_names(source_texts: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(filter(None, found)))
 
 
-def extract_variable_values(expanded: str, source_text: str) -> list[tuple[str, str]]:
-    """Return `(name, value)` for each variable in `source_text`, given its expansion.
+def find_variable_defaults(source_texts: Iterable[str]) -> set[tuple[str, str]]:
+    """Return `(name, default)` for each variable to which `source_texts` give a default.
 
-    >>> extract_variable_values("--login=me:s3cret", "--login=${USER}:${PASSWORD:-}")
-    [('USER', 'me'), ('PASSWORD', 's3cret')]
+    >>> find_variable_defaults(["--login=${USER}:${PASSWORD:-example}"])
+    {('PASSWORD', 'example')}
     """
-    variables = [match["name"] for match in _VARIABLE.finditer(source_text) if match["name"]]
-    # Turn the source text into a pattern with one group in place of each variable.
-    marked = _VARIABLE.sub(lambda match: match["escaped"] or "\0", source_text)
-    found = re.fullmatch("(.*?)".join(map(re.escape, marked.split("\0"))), expanded, re.DOTALL)
-    return list(zip(variables, found.groups() if found else [expanded], strict=False))
+    matches = (match for text in source_texts for match in _VARIABLE.finditer(text))
+    return {(match["name"], match["default"]) for match in matches if match["default"]}
 
 
 def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:

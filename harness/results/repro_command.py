@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.yaml_source import find_variable_names
 
 
 def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
@@ -81,8 +80,7 @@ def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     variables. Pass only a plan that this process ran, not one from a run directory, which is
     untrusted input.
     """
-    names = find_variable_names(plan.variables.values()) if plan else []
-    prefix = format_env_prefix({name: None for name in names if name in os.environ})
+    prefix = format_env_prefix(dict.fromkeys(plan.secret_values)) if plan else ""
     return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 

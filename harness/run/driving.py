@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.log import redacting
 from weaklink.harness.build import build
 from weaklink.harness.build.online_checks import OnlineChecks
 from weaklink.harness.build.plan_builder import BuiltPlan
@@ -186,11 +185,10 @@ def drive_and_record(
             run_dir.mark_unredacted()
 
     try:
-        with ExitStack() as stack:
+        with secrets.guard_output(), ExitStack() as stack:
             if test.online_checks:
                 stack.callback(test.online_checks.close)
                 test.online_checks.start()
-            stack.enter_context(redacting(secrets.redact))
             stack.enter_context(subscribe_to_secrets(add_secret))
             stack.callback(lambda: recorder.redact_again() if secrets else None)
             driver_result = secrets.redact(

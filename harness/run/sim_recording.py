@@ -14,7 +14,6 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.build import build_plan
 from weaklink.harness.check.finished_run import FinishedRun
@@ -157,5 +156,5 @@ def _prepare_replay(
     test = build_test(built, run.test.driver_config.hook)
     recorder = OpRecorder(None, test.online_checks, run.secrets or None)
     interpreter = test.build_interpreter(recorder, None)
-    with redacting(run.secrets.redact):
+    with run.secrets.guard_output():
         yield test.driver_config, interpreter, recorder.ops

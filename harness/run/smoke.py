@@ -28,7 +28,6 @@ from weaklink.harness.base.errors import (
     describe_exception,
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.base.log import redacting
 from weaklink.harness.base.package_codes import PACKAGE_CODES
 from weaklink.harness.build import build
 from weaklink.harness.build.assembler import create_assembler
@@ -180,7 +179,7 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
     interpreter = Interpreter(_build_generator(built.workload, events), plan.concurrency, record)
     with (
         ScratchDirectory() as directory,
-        redacting(secrets.redact),
+        secrets.guard_output(),
         subscribe_to_secrets(secrets.add_captured),
     ):
         assembler = create_assembler(plan)

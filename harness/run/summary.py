@@ -129,7 +129,7 @@ def build_run_result(
         evidence=replace(evidence, performance=measure_run(run)),
         sections=tuple(get_report_extension(plan).collect_sections(plan, history)),
         packages=run.test.packages,
-        changed_settings=(
+        changed_settings=run.secrets.redact(
             tuple(system.changed_settings()) if isinstance(system, ReportsSettings) else ()
         ),
     )

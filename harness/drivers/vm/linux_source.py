@@ -68,7 +68,7 @@ def fetch_source(tree: Path) -> None:
     """
     problems = []
     for source in list_sources():
-        log_warning(redact(f"Reading the source of Linux from {source}"))
+        log_warning(f"Reading the source of Linux from {source}")
         try:
             _extract(source, tree)
         except _UnusableSourceError as error:

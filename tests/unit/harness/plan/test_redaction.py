@@ -1,19 +1,32 @@
 """Secrets never reach a run directory, even if the program under test leaks them."""
 
 import json
+import traceback
 from base64 import b64encode
 from pathlib import Path
+from random import Random
 from urllib.parse import quote
 
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, PlanError, truncate_middle
+from tests.support.seeds import Seeds
+from weaklink.harness.base.errors import (
+    TRUNCATION_MARKER,
+    ErrorInfo,
+    PlanError,
+    UserError,
+    truncate_middle,
+)
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, invoke, observation
 from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.results.repro_command import format_replay_command, format_repro_command
 from weaklink.harness.run.driving import OpRecorder
 
 TOKEN = 'sk/9Xq"7-live'
@@ -56,10 +69,135 @@ def test_declared_secret_that_cannot_be_redacted_is_refused(system: str, value: 
     assert read_plan(Path("p.yaml"), environ=UnexpandedEnviron()).secrets == ("X",)
 
 
-@pytest.mark.parametrize("value", UNREDACTABLE)
-def test_variable_that_only_looks_secret_may_have_any_value(value: str) -> None:
-    Path("p.yaml").write_text("system: {command: [app, '${MAX_TOKENS}']}\nworkload: register\n")
-    assert not SecretRedactor(read_plan(Path("p.yaml"), environ={"MAX_TOKENS": value}))
+def read_with_variable(source: str, name: str, value: str) -> Plan:
+    """Read a plan whose program gets an undeclared variable from the shell or from a file."""
+    option = f"environment: {{V: '${{{name}}}'}}" if source == "shell" else "env_file: vars"
+    Path("vars").write_text(f'OTHER=1\n{name}="{value}"')
+    Path("p.yaml").write_text(f"workload: register\nsystem: {{command: [app], {option}}}\n")
+    return read_plan(Path("p.yaml"), environ={name: value} if source == "shell" else {})
+
+
+@pytest.mark.parametrize("source", ["shell", "file"])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("DB_PASSWORD", "48151623"),
+        ("DB_PASSWORD", "q9Xq"),
+        ("DB_PASSWORD", "register"),
+        ("DB_PASSWORD_PROD", "48151623"),
+        ("LICENSE_KEY", "48151623"),
+        ("MAX_PASSWORD", "4815"),
+        ("DB", "postgres://me:48151623@db/shop"),
+        ("DB", "postgres://me:register@db/shop"),
+        ("DB", "dbname=shop password=q9Xq"),
+        ("HEADER", "Bearer 48151623"),
+    ],
+)
+def test_undeclared_secret_that_cannot_be_redacted_is_refused(
+    source: str, name: str, value: str
+) -> None:
+    with pytest.raises(PlanError) as refusal:
+        read_with_variable(source, name, value)
+    (issue,) = refusal.value.issues
+    assert issue.location == ("p.yaml" if source == "shell" else "vars", 2)
+    assert name in issue.message
+    assert not any(part in str(issue) for part in ("4815", "q9Xq", "register"))
+    assert read_plan(Path("p.yaml"), environ=UnexpandedEnviron()).workload.name == "register"
+
+
+@pytest.mark.parametrize("source", ["shell", "file"])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("MAX_TOKENS", "100000"),
+        ("TOKEN_TTL_MS", "3600000"),
+        ("PASSWORD_MIN_LENGTH", "8"),
+        ("JWT_ALGORITHM", "HS256"),
+        ("KEY_DISTRIBUTION", "exponential"),
+        ("USE_AUTH", "True"),
+        ("REDIS_PASSWORD", "null"),
+    ],
+)
+def test_setting_that_is_named_after_a_secret_is_shown_everywhere(
+    source: str, name: str, value: str
+) -> None:
+    plan = read_with_variable(source, name, value)
+    assert not SecretRedactor(plan)
+    if source == "shell":
+        assert plan.shell_variables == {name: value}
+        assert value in dump_plan(plan) and name not in dump_plan(plan)
+
+
+def test_every_variable_is_refused_or_has_one_treatment(seeds: Seeds) -> None:
+    names = ["DB_PASSWORD", "TOKEN_FILE", "MAX_TOKENS", "STRIPE_KEY", "COLOR"]
+    alphabets = ["0123456789", "qxzjv", "qX7-/&", "0x1F"]
+    treatments = set()
+    for seed in seeds(60):
+        rng = Random(seed)
+        name = rng.choice(names)
+        value = "".join(rng.choices(rng.choice(alphabets), k=rng.choice([4, 6, 12])))
+        try:
+            plan = read_with_variable("shell", name, value)
+        except PlanError:
+            treatments.add("refused")
+            continue
+        outputs = (
+            dump_plan(plan),
+            format_repro_command(plan, PlanOverrides()),
+            SecretRedactor(plan).redact(f"-p{value}s"),
+        )
+        (is_shown,) = {value in output for output in outputs}
+        treatments.add("shown" if is_shown else "hidden")
+    assert treatments == {"refused", "shown", "hidden"}
+
+
+def test_value_that_the_plan_has_as_its_default_is_no_secret() -> None:
+    Path("p.yaml").write_text("system: {command: [app, '${PASSWORD:-1234}']}\nworkload: register\n")
+    plan = read_plan(Path("p.yaml"), environ={"PASSWORD": "1234"})
+    assert plan.shell_variables == {"PASSWORD": "1234"}
+    assert not SecretRedactor(read_plan(Path("p.yaml"), environ={}))
+    with pytest.raises(PlanError):
+        read_plan(Path("p.yaml"), environ={"PASSWORD": "4815"})
+
+
+def test_environment_overrides_a_refused_variable_of_a_file() -> None:
+    Path("vars").write_text("PASSWORD=4815")
+    system = "{command: [app], env_file: vars, environment: {PASSWORD: test}}"
+    assert not plan_secrets(system)
+
+
+@pytest.mark.parametrize(
+    "entry",
+    ["nemesis: {fault: kill, targets: '${TOKEN}'}", "fuzz: {safe_settings: {a: ['${TOKEN}', b]}}"],
+)
+def test_undeclared_secret_is_refused_in_a_field_that_would_save_it(entry: str) -> None:
+    Path("p.yaml").write_text(f"system: {{command: [app]}}\nworkload: register\n{entry}")
+    with pytest.raises(PlanError, match="is saved with the run") as refusal:
+        read_plan(Path("p.yaml"), environ={"TOKEN": TOKEN})
+    assert refusal.value.issues[0].location.line == 3 and "9Xq" not in str(refusal.value)
+
+
+def test_secrets_that_share_a_value_are_redacted_separately() -> None:
+    secrets = plan_secrets(
+        "{command: [app, '${A}:${B}${C}']}", A="ab:9Xq-a", B="9Xq-bb", C="9Xq-cc"
+    )
+    assert secrets.redact("9Xq-cc 9Xq-bb ab:9Xq-a") == "${C} ${B} ${A}"
+
+
+def test_warnings_and_exceptions_of_a_run_are_redacted(caplog: pytest.LogCaptureFixture) -> None:
+    secrets = plan_secrets("{command: [app, '${X}']}", X=TOKEN)
+    cookie = "9XqhQp3Lm92xTr7Vb"
+    failure = UserError(f"cannot use {TOKEN}", hint=cookie)
+    failure.__cause__ = ExceptionGroup("tasks", [KeyError(cookie)])
+    failure.add_note(TOKEN)
+    with pytest.raises(UserError) as raised, secrets.guard_output():
+        secrets.add_captured(cookie)
+        log_warning(f"retrying {TOKEN}")
+        raise failure
+    text = "".join(traceback.format_exception(raised.value))
+    assert "KeyError: '<secret-1>'" in text and "9Xq" not in text
+    assert str(raised.value.info) == "cannot use ${X}\n<secret-1>"
+    assert caplog.messages == ["retrying ${X}"]
 
 
 def test_declared_secret_is_refused_only_in_a_field_that_would_save_it() -> None:
@@ -93,12 +231,16 @@ def test_declared_secret_inside_another_variable_is_redacted_alone(
     monkeypatch.setenv("PIN", "hunter2")
     monkeypatch.setenv("LOGIN", "me:hunter2")
     Path("p.yaml").write_text("{system: {command: ['${LOGIN}']}, workload: set, secrets: [PIN]}")
-    assert SecretRedactor(read_plan(Path("p.yaml"))).redact("got hunter2") == "got ${PIN}"
+    plan = read_plan(Path("p.yaml"))
+    assert SecretRedactor(plan).redact("got hunter2") == "got ${PIN}"
+    # Without PIN, a repetition would not know that LOGIN is a secret.
+    assert 'PIN="${PIN?}"' in format_repro_command(plan, PlanOverrides())
+    assert 'PIN="${PIN?}"' in format_replay_command(Path("run"), plan)
 
 
-def test_redaction_skips_longer_words_faults_and_roles() -> None:
+def test_redaction_skips_faults_and_roles() -> None:
     secrets = plan_secrets("{command: [app, '${X}']}", X="leader")
-    assert secrets.redact("leader, leaderless") == "${X}, leaderless"
+    assert secrets.redact("leader, -pleader") == "${X}, -p${X}"
     for op in (
         Op(0, 0, WATCH, "info", "role", ["leader", 1]),
         Op(0, 0, NEMESIS, "info", "kill", "leader"),

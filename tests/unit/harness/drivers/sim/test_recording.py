@@ -251,7 +251,7 @@ def test_secrets_are_redacted_before_they_are_shortened(
 
     monkeypatch.setattr(KvReplica, "receive", leak)
     monkeypatch.setattr(KvReplica, "describe_state", lambda *_: {secret: [secret]})
-    monkeypatch.setattr(redaction, "find_file_secrets", lambda _: [("API_TOKEN", secret)])
+    monkeypatch.setattr(redaction, "find_file_secrets", lambda _: [("API_TOKEN", secret, None)])
     directory = run_and_load(tmp_path, system="raft").directory
     text = (directory / RECORDING_FILE).read_text()
     assert "key=${API_TOKEN}" in text
