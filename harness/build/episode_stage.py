@@ -283,7 +283,7 @@ class EpisodeStage:
             skipped_faults=tuple(result.skipped_faults),
             failover=result.failover,
             failover_time=result.failover_time,
-            missed_effect=result.missed_effect,
+            missed_effects=tuple(result.missed_effects),
             healed_at=result.healed_at,
             recovery_time=recovery_time,
             replicas=replicas,

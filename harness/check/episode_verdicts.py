@@ -198,7 +198,7 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
     has_new_load = outcome.load and outcome.load.timeout != plan.calibration.timeout
     remarks = (
         f"load: {outcome.load}" if has_new_load else "",
-        outcome.missed_effect,
+        *outcome.missed_effects,
         "" if is_applied else "a fault was not applied",
         _describe_short_wait(plan, outcome),
     )

@@ -73,7 +73,7 @@ class VisitResult(Struct):
     failover: FailoverOutcome = FailoverOutcome.NOT_EXPECTED
     healed_at: Nanos = 0
     failover_time: Nanos | None = None
-    missed_effect: str = ""
+    missed_effects: list[str] = []
 
     def record(self, failover: Failover) -> None:
         """Note the result of one more wait for the other nodes."""
@@ -83,7 +83,8 @@ class VisitResult(Struct):
 
     def miss(self, effect: str) -> None:
         """Note an effect that the visit did not have."""
-        self.missed_effect = ", and ".join(filter(None, (self.missed_effect, effect)))
+        if effect not in self.missed_effects:
+            self.missed_effects.append(effect)
 
 
 class _ActiveFault(Struct, frozen=True):

@@ -106,7 +106,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
         recovery_time: For how long after that the service check failed, or None if it never passed.
         replicas: Whether the replicas agreed afterward.
         failover_time: The longest wait until the other nodes served, if they ever did.
-        missed_effect: What its faults were meant to bring about but did not, as a phrase.
+        missed_effects: What its faults were meant to bring about but did not, as phrases.
         expired_failure: What still failed when the time of the service check ran out, if it did.
         is_checked: Whether the workload's checks have found the history valid up to here.
         load: The load, if this visit has measured or changed it.
@@ -119,7 +119,7 @@ class EpisodeEnd(Struct, frozen=True, kw_only=True):
     recovery_time: Nanos | None
     replicas: ReplicaOutcome
     failover_time: Nanos | None = None
-    missed_effect: str = ""
+    missed_effects: tuple[str, ...] = ()
     expired_failure: ServiceFailure | None = None
     is_checked: bool = False
     load: Load | None = None

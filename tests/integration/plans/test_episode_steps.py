@@ -83,7 +83,7 @@ def test_followers_recover_from_their_torn_writes_on_healthy_disks() -> None:
     history = run("standard", "torn-write-all", rate=30)
     *slow_disks, tear = find_fault_intervals(history)[:3]
     assert all(slow.end <= tear.end for slow in slow_disks)
-    assert "take over" not in find_episodes(history)[0].outcome.missed_effect
+    assert "take over" not in str(find_episodes(history)[0].outcome.missed_effects)
 
 
 def test_manager_restarts_while_a_replica_is_out() -> None:
@@ -96,7 +96,7 @@ def test_manager_restarts_while_a_replica_is_out() -> None:
 def test_tear_of_a_node_that_has_synced_everything_is_a_missed_effect() -> None:
     pause = {"episode": "a", "fault": "partition", "targets": "follower", "duration": "200ms"}
     (episode,) = find_episodes(run([pause, {"episode": "a", "fault": "torn-write"}]))
-    assert episode.outcome.missed_effect == "no write was torn"
+    assert episode.outcome.missed_effects == ("no write was torn",)
 
 
 def test_visit_stands_for_those_that_would_be_alike() -> None:
@@ -119,5 +119,5 @@ def test_only_a_guessed_link_may_carry_no_messages(link: list[str], exit_code: i
     cut = {"episode": "cut", "fault": "partition", "links": [link]}
     result, _ = run_script(lambda _: None, nemesis=[cut], time_limit="1ms")
     assert result.exit_code == exit_code
-    is_remarked = "had nothing to send" in result.last_visit.outcome.missed_effect
+    is_remarked = "had nothing to send" in str(result.last_visit.outcome.missed_effects)
     assert is_remarked == (exit_code == EXIT_OK)
