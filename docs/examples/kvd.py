@@ -90,11 +90,11 @@ class Handler(BaseHTTPRequestHandler):
         with lock:
             if "old" in update and store.get(self.path) != update["old"]:
                 return self.reply(409, b"{}")
-            store[self.path] = update["value"]
             if options.bug == "unsynced":
                 threading.Timer(0.5, append_to_log, (self.path, update["value"])).start()
             else:
                 append_to_log(self.path, update["value"])
+            store[self.path] = update["value"]
         if options.bug == "stale":
             threading.Thread(target=self.replicate, args=(body,)).start()
         self.reply(200, b"{}")
