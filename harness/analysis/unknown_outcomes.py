@@ -20,6 +20,8 @@ MAX_PHRASE_WORDS = 5  # Enough to tell a response from others.
 _STATUS_PREFIX = "status-"
 _REDIRECTS = ("status-301", "status-302", "status-307", "status-308")
 _CAS_MISMATCHES = ("status-409", "status-412")  # The note `mismatch-not-declared` covers these.
+# These say that the server gave up waiting, so the request may still take effect.
+_TIMEOUTS = ("status-504", "status-DEADLINE_EXCEEDED")
 # Words without digits, which may name a node or a term. The keys of a JSON object do not count.
 _PHRASE = re.compile(rf'\b[A-Za-z_]+(?:[ -][A-Za-z_]+){{0,{MAX_PHRASE_WORDS - 1}}}\b(?!":)')
 
@@ -64,6 +66,8 @@ def _identify_response(request: LedgerEntry) -> tuple[str, str] | None:
     completion = request.call.last_op
     code = str(completion.code)
     if completion.type != INFO or (completion.f == "cas" and code in _CAS_MISMATCHES):
+        return None
+    if code in _TIMEOUTS:
         return None
     if code in _REDIRECTS:
         return code, ""

@@ -56,4 +56,5 @@ def test_no_note_about_rare_responses_timeouts_or_known_outcomes() -> None:
     assert not list_notes([error] * 5, successes=5)
     assert not list_notes([error] * 30, successes=400)
     assert not list_notes(["timeout"] * 30)
+    assert not list_notes([["status-504", "no response"]] * 30)
     assert not list_notes([error] * 30, complete=fail)
