@@ -472,7 +472,7 @@ ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
 """
 FORGETFUL_PLAN = """
 system:
-  command: [python3, server.py, "{address}", "{client}"]
+  command: [python3, server.py, "{address}", "{client}", "{data}"]
   environment: {KEY: "${TOKEN}"}
   client:
     http:
