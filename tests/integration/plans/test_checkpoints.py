@@ -13,6 +13,7 @@ from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.build.generators import GeneratorBuilder
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
 from weaklink.harness.run.options import RunOptions
@@ -117,6 +118,12 @@ def test_checkpoint_waits_for_a_lag(name: str, options: dict[str, Any], lag_ms: 
     assert run.result.exit_code == EXIT_OK
     assert run.list_passes() == [True] * 3
     assert min(run.measure_checks()) >= lag_ms * MS // 2
+
+
+@pytest.mark.parametrize("name", ["queue", "total-queue"])
+def test_final_drain_waits_for_a_lag_by_itself(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(GeneratorBuilder, "_choose_final_read_delay", lambda *_: 0)  # As if live.
+    assert run_store(name, lag_ms=3_000).result.exit_code == EXIT_OK
 
 
 @pytest.mark.parametrize("name", ["set", "counter"])

@@ -343,9 +343,12 @@ def test_service_check_that_leaves_the_data_alone_counts_towards_the_final_delay
 
 
 @pytest.mark.live
-@pytest.mark.parametrize(("workload", "waits"), [("register", False), ("total-queue", True)])
+@pytest.mark.parametrize(
+    ("system", "workload", "waits"),
+    [("raft", "register", False), ("zookeeper", "zookeeper-lock", True)],
+)
 def test_live_run_waits_for_final_reads_only_if_its_checkers_need_them(
-    workload: str, waits: bool, monkeypatch: pytest.MonkeyPatch
+    system: str, workload: str, waits: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     delays = []
     choose_delay = GeneratorBuilder._choose_final_read_delay
@@ -355,7 +358,7 @@ def test_live_run_waits_for_final_reads_only_if_its_checkers_need_them(
         return 0
 
     monkeypatch.setattr(GeneratorBuilder, "_choose_final_read_delay", record_delay)
-    run(make_plan(PAUSE, driver="live", workload=workload))
+    run(make_plan(PAUSE, driver="live", system=system, workload=workload))
     assert delays == [5 * SECOND if waits else 0]
 
 
