@@ -87,10 +87,10 @@ def test_interrupt_prints_the_findings_so_far(
 ) -> None:
     follow_run = series._follow_run
 
-    def interrupt_second_run(plan: Any, earlier: Any, options: Any) -> Any:
+    def interrupt_second_run(plan: Any, earlier: Any, *others: Any) -> Any:
         if earlier:
             raise KeyboardInterrupt
-        return follow_run(plan, earlier, options)
+        return follow_run(plan, earlier, *others)
 
     monkeypatch.setattr(series, "_follow_run", interrupt_second_run)
     assert main(["run", "plan.yaml"]) == EXIT_INTERRUPTED
