@@ -420,6 +420,9 @@ class CompleteReadsModel(MultiKeyModel):
 
     def __init__(self, model: MultiKeyModel) -> None:
         super().__init__(model._key_model, model._initial_states)
+        # A check may have adapted these to its history.
+        self.informative_errors = model.informative_errors
+        self.ignored_result_ops = model.ignored_result_ops
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Apply an operation, or return None if it is illegal or omits a key that has a value."""
