@@ -55,7 +55,7 @@ def test_base_plans_with_the_fewest_nodes_take_turns() -> None:
     "keys",
     [
         {"system": "raft", "driver": "sim"},
-        {"workload": "total-queue"},
+        {"workload": "etcd-robustness"},
         {"fuzz": {"excluded_faults": dict.fromkeys(CRASHES, "It keeps its data in memory.")}},
     ],
     ids=["simulated", "final-reads", "no-crashes"],
