@@ -257,11 +257,8 @@ class ServiceCheck:
         if failure.is_partial:
             return all(node in self.lost_nodes for node in failure.nodes)
         nodes = self._settings.nodes
-        lost = [
-            node
-            for node in nodes
-            if node in self.lost_nodes and node not in self.sender.exempt_nodes
-        ]
+        exempt_nodes = self.sender.exempt_nodes
+        lost = [node for node in nodes if node in self.lost_nodes and node not in exempt_nodes]
         return 2 * len(lost) > len(nodes)
 
     def _find_deadline(self, failure: ServiceFailure, began: Nanos, last_pass: Nanos) -> Nanos:
@@ -308,9 +305,8 @@ class ServiceCheck:
     ) -> Script[Round]:
         """Run a round through all nodes that must serve, or through one."""
         all_nodes = self._settings.nodes
-        nodes = [node for node in all_nodes if node not in self.sender.exempt_nodes] or list(
-            all_nodes
-        )
+        exempt_nodes = self.sender.exempt_nodes
+        nodes = [node for node in all_nodes if node not in exempt_nodes] or list(all_nodes)
         first = turn % len(nodes)
         nodes = nodes[first:] + nodes[:first]
         result = Round(turn)
@@ -318,7 +314,7 @@ class ServiceCheck:
         yield from self.sender.run_round(run, key, nodes if is_full else nodes[:1], result)
         if is_full and not result.failures:
             for (operation, node), call in result.refused.items():
-                required = server_counts.get(operation, 1) - len(self.sender.exempt_nodes)
+                required = server_counts.get(operation, 1) - len(exempt_nodes)
                 if len(result.served[operation]) < required:
                     result.failures.append(make_failure(ServiceSymptom.REFUSED, call, [node]))
         return result
