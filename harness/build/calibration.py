@@ -124,19 +124,24 @@ class Calibrator:
         yield from self._apply(self.chosen)
 
     def retry_patiently(self, await_service: Callable[[Nanos], Script[bool]]) -> Script[bool]:
-        """Wait for an update with a long timeout, and keep one that suits it if it is served.
+        """Wait for an update with a long timeout, and return whether it needed that timeout.
 
-        While a node is out, many small stores make each update wait for their own timeout.
+        While a node is out, many small stores make each update wait for their own timeout. Later
+        requests then keep a timeout that allows for that.
         """
         load = self.chosen
         if load is None or not self._may_raise_timeout or load.timeout >= PATIENT_TIMEOUT:
             return False
         yield tell_driver(ExtendTimeoutsCommand(PATIENT_TIMEOUT))
         has_served = yield from await_service(load.timeout + PATIENT_TIMEOUT)
-        needed = min(TIMEOUT_FACTOR * self._observer.latency, PATIENT_TIMEOUT)
-        self.chosen = replace(load, timeout=raise_timeout(load.timeout, needed))
-        yield from self._sender.patience.extend_timeouts(self.chosen.timeout)
-        return has_served
+        # A quick answer shows a failover that came after its time limit.
+        is_slow = has_served and self._observer.latency > load.timeout
+        if is_slow:
+            needed = min(TIMEOUT_FACTOR * self._observer.latency, PATIENT_TIMEOUT)
+            load = replace(load, timeout=raise_timeout(load.timeout, needed))
+            self.chosen = load
+        yield from self._sender.patience.extend_timeouts(load.timeout)
+        return is_slow
 
     def take_new_load(self) -> Load | None:
         """Return the chosen load, if it has changed since the last call."""

@@ -36,8 +36,8 @@ class Failover(Struct, frozen=True):
     time: Nanos | None = None
 
 
-# Is given a wait for an update, which takes a time limit. It repeats that wait while requests may
-# take longer than usual, if it can, and returns whether an update was served.
+# A function that waits for an update once more, with a longer timeout for the clients. Its argument
+# does the waiting, given a time limit. It returns whether the update was served, but slowly.
 PatientRetry = Callable[[Callable[[Nanos], Script[bool]]], Script[bool]]
 
 

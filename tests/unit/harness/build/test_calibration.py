@@ -17,6 +17,7 @@ from tests.support.fakes.queueing_server import (
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.run.series import keep_load
 from weaklink.nemesis.recorded.episodes import EpisodeEnd, FailoverOutcome, Load, find_episodes
@@ -123,3 +124,14 @@ def test_patience_excuses_no_hang_and_overrides_no_timeout(delay: float, timeout
     (visit,) = pause_twice(delay, timeout)
     assert visit.failover is FailoverOutcome.UNSERVED
     assert visit.load.timeout == SECOND
+
+
+def test_failover_that_is_late_but_then_quick_gets_no_extra_time() -> None:
+    class LateServer(QueueingServer):
+        def accept(self, op: Op, now: int, *, is_paused: bool) -> tuple[float, Op]:
+            return super().accept(op, now, is_paused=is_paused and now < 35 * SECOND)
+
+    pause = {"episode": "pause", "fault": "pause", "targets": "n1"}
+    plan = make_plan(nemesis=[pause], time_limit="1ms", concurrency=6, rate=10)
+    (visit,) = find_episodes(run_against(LateServer(delay_while_paused=float("inf")), plan))
+    assert visit.outcome.failover is FailoverOutcome.UNSERVED
