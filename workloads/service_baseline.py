@@ -90,7 +90,7 @@ class Baseline:
         return None
 
     def _run_round(self, key: Any) -> Script[Round]:
-        """Run a round of the baseline. If no node answers in time, run it again with patience."""
+        """Run a round of the baseline. If no node answers in time, retry with a longer timeout."""
         settings = self._settings
         result = Round(0, is_baseline=True)
         yield from self._sender.run_round(self._sequence.run, key, settings.nodes, result)

@@ -48,7 +48,7 @@ class ServiceCheckSettings(Struct, frozen=True, kw_only=True):
     """How the check treats one system. Times are in nanoseconds.
 
     Attributes:
-        nodes: The nodes to check. Requests name those that have no client of their own.
+        nodes: The nodes to check. A request names its node if that node has no client.
         rounds: How many rounds must pass in a row.
         max_keys: How many of the workload's keys are checked at most.
         interval: The shortest time between two requests.

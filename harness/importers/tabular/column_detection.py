@@ -159,7 +159,7 @@ def reject_possible_outcomes(table: MappedTable) -> None:
 
     Without a column of outcomes, any column may be that one. If one was recognized by its name,
     only a column with a similar name competes with it. Jepsen's diagnostics, such as `exception`,
-    are harmless only beside Jepsen's `type`.
+    are harmless only if the table also has Jepsen's `type`.
     """
     if "type" in table.mapping.settings:
         return
