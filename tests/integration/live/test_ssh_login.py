@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,7 +24,7 @@ from tests.support.live.ssh_servers import (
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli import main
-from weaklink.harness.drivers.live.platforms.ssh import code_archive
+from weaklink.harness.drivers.live.platforms.ssh import auth, code_archive, sessions
 from weaklink.harness.drivers.live.platforms.ssh.hosts import SshHost
 from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
@@ -112,6 +114,55 @@ def test_missing_sftp_error_explains_the_fix(sshd: SshTestServers) -> None:
         "the SSH server does not provide SFTP, which is needed to upload files: "
         "add `Subsystem sftp internal-sftp` to the host's sshd_config"
     )
+
+
+def test_one_session_at_a_time_suffices(sshd: SshTestServers) -> None:
+    # This SFTP server outlives its channel, so the next session is refused at first.
+    config = "MaxSessions 1\nSubsystem sftp /usr/lib/openssh/sftp-server && sleep 0.5\n"
+    with sshd.reconfigure(3, f"{config}SetEnv XDG_CACHE_HOME=/root/one-session\n"):
+        assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
+
+
+def test_refusal_of_every_session_names_the_setting(
+    sshd: SshTestServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sessions, "_RETRY_DELAYS_S", (0,))
+    with sshd.reconfigure(3, "MaxSessions 0\n"):
+        assert "check MaxSessions" in login_error(sshd.hosts[2])
+
+
+@pytest.mark.parametrize("recovers", [True, False])
+def test_server_that_is_full_is_tried_again(
+    recovers: bool, sshd: SshTestServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def occupy_the_only_slot() -> socket.socket:
+        while True:  # The probe that awaited the server's start may still hold it.
+            connection = socket.create_connection((sshd.addresses[2], 22))
+            if connection.recv(100).startswith(b"SSH-"):
+                return connection
+            connection.close()
+            time.sleep(0.01)
+
+    def wait(delay_s: float) -> None:
+        if recovers:
+            occupant.close()
+            time.sleep(delay_s)
+
+    monkeypatch.setattr(auth, "time", SimpleNamespace(sleep=wait, time=time.time))
+    with sshd.reconfigure(3, SFTP_CONFIG + "MaxStartups 1\n"), occupy_the_only_slot() as occupant:
+        if recovers:
+            assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
+        else:
+            assert "MaxStartups" in login_error(sshd.hosts[2])
+
+
+def test_server_that_restarts_is_tried_again(
+    sshd: SshTestServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = SimpleNamespace(sleep=lambda _: sshd.start_server(3), time=time.time)
+    monkeypatch.setattr(auth, "time", clock)
+    sshd.stop_host(3)
+    assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
 
 
 def test_login_shell_output_is_ignored(sshd: SshTestServers) -> None:

@@ -29,9 +29,16 @@ from weaklink.harness.plan.ssh_target import SshOptions
 
 SSH_TIMEOUT_S = 10.0  # Applies separately to connecting, the handshake and authentication.
 _NO_RESPONSE = f"no response within {SSH_TIMEOUT_S:.0f} s"
+# sshd refuses connections while it restarts, and drops some while many are logging in. There are
+# few attempts, because firewalls such as ufw block an address after six in 30 s.
+_RECONNECT_DELAYS_S = (0.25, 1.0, 2.0)
 _LOGGER_NAME = "weaklink.paramiko"  # Silenced: failures are raised as exceptions instead.
 logging.getLogger(_LOGGER_NAME).addHandler(logging.NullHandler())
 logging.getLogger(_LOGGER_NAME).propagate = False
+
+
+class _TurnedAwayError(Exception):
+    """The host refused or closed a connection before the login. It may accept the next one."""
 
 
 def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
@@ -40,6 +47,19 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
     Raises:
         InfrastructureError: If any step fails. The message suggests a remedy.
     """
+    for delay_s in _RECONNECT_DELAYS_S:
+        with suppress(_TurnedAwayError):
+            return _log_in_once(host, ssh_options)
+        time.sleep(delay_s)
+    try:
+        return _log_in_once(host, ssh_options)
+    except _TurnedAwayError as error:
+        raise InfrastructureError(
+            f"{host.name}: {error}", code=ErrorCode.SSH_CONNECT_FAILED, host=host.name
+        ) from None
+
+
+def _log_in_once(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
     transport = paramiko.Transport(_connect(host))
     try:
         transport.set_log_channel(_LOGGER_NAME)
@@ -57,13 +77,24 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
 
 
 def _shake_hands(host: SshHostConfig, transport: paramiko.Transport) -> paramiko.PKey:
-    """Exchange keys, and return the server's. Raise InfrastructureError if that fails."""
+    """Exchange keys, and return the server's.
+
+    Raises:
+        _TurnedAwayError: If the server closes the connection.
+        InfrastructureError: If the handshake fails in another way.
+    """
     try:
         transport.start_client(timeout=SSH_TIMEOUT_S)
         if transport.initial_kex_done:  # After its timeout, paramiko returns without an error.
             return transport.get_remote_server_key()
         reason = _NO_RESPONSE
     except (paramiko.SSHException, EOFError, OSError) as error:
+        # Paramiko wraps the errors that occur while it reads the server's greeting.
+        if isinstance(error.__context__ or error, EOFError | ConnectionError):
+            raise _TurnedAwayError(
+                f"the server at {host.host}:{host.port} closed the connection before the login: "
+                "check the port, and MaxStartups and PerSourcePenalties in the host's sshd_config"
+            ) from None
         reason = str(error) or "connection closed"
     raise InfrastructureError(
         f"{host.name}: the SSH handshake with {host.host}:{host.port} failed ({reason})",
@@ -73,7 +104,12 @@ def _shake_hands(host: SshHostConfig, transport: paramiko.Transport) -> paramiko
 
 
 def _connect(host: SshHostConfig) -> socket.socket:
-    """Open a TCP connection to the host's SSH port, or raise InfrastructureError with a remedy."""
+    """Open a TCP connection to the host's SSH port.
+
+    Raises:
+        _TurnedAwayError: If the host refuses or resets it.
+        InfrastructureError: If the host cannot be reached.
+    """
     endpoint = f"{host.host}:{host.port}"
     try:
         addresses = socket.getaddrinfo(host.host, host.port, socket.AF_INET, socket.SOCK_STREAM)
@@ -86,10 +122,9 @@ def _connect(host: SshHostConfig) -> socket.socket:
     try:
         *_, socket_address = addresses[0]
         connection = socket.create_connection((str(socket_address[0]), host.port), SSH_TIMEOUT_S)
-    except ConnectionRefusedError:
-        problem = f"connection to {endpoint} refused: check the port, and that sshd is running"
-        raise InfrastructureError(
-            f"{host.name}: {problem}", code=ErrorCode.SSH_CONNECT_FAILED, host=host.name
+    except ConnectionError:
+        raise _TurnedAwayError(
+            f"connection to {endpoint} refused: check the port, and that sshd is running"
         ) from None
     except OSError as error:
         reason = _NO_RESPONSE if isinstance(error, TimeoutError) else error.strerror

@@ -45,6 +45,7 @@ from weaklink.harness.drivers.live.platforms.ssh.agent_protocol import (
 from weaklink.harness.drivers.live.platforms.ssh.auth import SSH_TIMEOUT_S, log_in
 from weaklink.harness.drivers.live.platforms.ssh.config import resolve_host_config
 from weaklink.harness.drivers.live.platforms.ssh.nat import check_private_network
+from weaklink.harness.drivers.live.platforms.ssh.sessions import open_session
 from weaklink.harness.drivers.live.processes import stack_dump
 from weaklink.harness.drivers.live.processes.control_channel import ControlChannel
 from weaklink.harness.history.node_state import NodeId
@@ -359,7 +360,7 @@ class SshHost:
             command = f"{SUDO_PREFIX} {command}"
         log_command(self.name, shlex.split(command))
         try:
-            channel = transport.open_session(timeout=SSH_TIMEOUT_S)
+            channel = open_session(self.name, transport)
             channel.exec_command(command)
         except (paramiko.SSHException, OSError, EOFError) as error:
             reason = error or "connection closed"

@@ -27,6 +27,7 @@ from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.platforms.ssh import bootstrap
 from weaklink.harness.drivers.live.platforms.ssh.auth import SSH_TIMEOUT_S
 from weaklink.harness.drivers.live.platforms.ssh.code_archive import CodeArchive
+from weaklink.harness.drivers.live.platforms.ssh.sessions import open_session
 
 MIN_PYTHON_VERSION = (3, 11)  # On the remote host.
 UPLOAD_TIMEOUT_S = 120.0  # The longest time without progress.
@@ -99,7 +100,7 @@ def run_ssh_command(
     """Run a shell command over SSH, and return `(exit_code, stdout, stderr)`."""
     log_command(host, ["sh", "-c", command])
     try:
-        channel = transport.open_session(timeout=SSH_TIMEOUT_S)
+        channel = open_session(host, transport)
         channel.settimeout(timeout_s)
         channel.exec_command(command)
         with suppress(OSError):  # If the command has exited, its output explains why.
@@ -212,9 +213,10 @@ def _upload_archives(
     uploads do not collide.
     """
     try:
-        client = paramiko.SFTPClient.from_transport(transport)
-        assert client is not None
-        client.get_channel().settimeout(UPLOAD_TIMEOUT_S)
+        channel = open_session(host, transport)
+        channel.settimeout(UPLOAD_TIMEOUT_S)
+        channel.invoke_subsystem("sftp")
+        client = paramiko.SFTPClient(channel)
     except (paramiko.SSHException, EOFError, OSError):
         hint = "add `Subsystem sftp internal-sftp` to the host's sshd_config"
         raise InfrastructureError(
