@@ -14,9 +14,12 @@ import re
 import shutil
 import subprocess
 import tarfile
+import time
+import urllib.error
 import urllib.request
 from collections.abc import Generator, Iterator
 from contextlib import closing
+from http import HTTPStatus
 from pathlib import Path
 from typing import IO
 
@@ -29,6 +32,7 @@ LINUX_VERSION = "7.3.11"
 # This changes with the version and with `_NEEDED_FILES`. The error of a mismatch has the new value.
 SOURCE_CHECKSUM = "d5fee513083afeb472c39e2847d2de215897b1f56c23d714744e3e4eed614d37"
 UPSTREAM_URL = f"https://cdn.kernel.org/pub/linux/kernel/v7.x/linux-{LINUX_VERSION}.tar.xz"
+DEBIAN_ARCHIVE = "https://deb.debian.org/debian/"  # Other distributions have no mirror of it.
 DEBIAN_PATH = f"pool/main/l/linux/linux_{LINUX_VERSION}.orig.tar.xz"
 
 _NEEDED_FILES = re.compile(
@@ -46,6 +50,9 @@ _MAX_EXTRACTED_BYTES = 512 << 20
 _EXPECTED_MEMBERS = 100_000  # For the progress messages only.
 _MEMBERS_PER_MESSAGE = _EXPECTED_MEMBERS // 4
 _NETWORK_TIMEOUT_S = 30
+_RETRY_DELAYS_S = (5, 30)  # Few, because each attempt may download the whole tarball.
+_URL_SCHEMES = ("http://", "https://")
+_TEMPORARY_CLIENT_ERRORS = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 _READ_ERRORS = (
     OSError,
     EOFError,
@@ -62,34 +69,54 @@ class _UnusableSourceError(Exception):
 def fetch_source(tree: Path) -> None:
     """Create the directory `tree`, with the verified files of the first source that has them.
 
+    If none has, the downloads that may have failed by chance are tried again.
+
     Raises:
         InfrastructureError: If no source has them.
         OSError: If they cannot be written.
     """
-    problems = []
-    for source in list_sources():
-        log_warning(f"Reading the source of Linux from {source}")
-        try:
-            _extract(source, tree)
-        except _UnusableSourceError as error:
-            problems.append(redact(f"  {source}: {error}"))
-            shutil.rmtree(tree, ignore_errors=True)
-        else:
-            return
+    problems: dict[str, _UnusableSourceError] = {}
+    sources = list_sources()
+    for delay_s in (0, *_RETRY_DELAYS_S):
+        time.sleep(delay_s)
+        for source in sources:
+            log_warning(f"Reading the source of Linux from {source}")
+            try:
+                _extract(source, tree)
+            except _UnusableSourceError as error:
+                log_warning(f"Reading the source of Linux failed: {error}")
+                problems[source] = error
+                shutil.rmtree(tree, ignore_errors=True)
+            else:
+                return
+        sources = [source for source in sources if _may_work_later(source, problems[source])]
+        if not sources:
+            break
     lines = [
         f"cannot get the source of Linux {LINUX_VERSION}:",
-        *problems,
+        *(redact(f"  {source}: {error}") for source, error in problems.items()),
         f"Set {SOURCE_VARIABLE} to the URL or the path of an unmodified "
         f"linux-{LINUX_VERSION}.tar.xz",
     ]
     raise InfrastructureError("\n".join(lines), code=ErrorCode.INSTALL_FAILED)
 
 
+def _may_work_later(source: str, error: _UnusableSourceError) -> bool:
+    """Return whether to try a source again. A broken download can also show as a wrong checksum."""
+    cause = error.__cause__
+    if isinstance(cause, urllib.error.HTTPError):
+        return (
+            cause.code >= HTTPStatus.INTERNAL_SERVER_ERROR or cause.code in _TEMPORARY_CLIENT_ERRORS
+        )
+    return source.startswith(_URL_SCHEMES) and not isinstance(cause, ValueError)
+
+
 def list_sources() -> list[str]:
     """Return the URLs or paths to try, in order."""
     if source := os.environ.get(SOURCE_VARIABLE):
         return [source]
-    return [UPSTREAM_URL, *(mirror + DEBIAN_PATH for mirror in _list_debian_mirrors())]
+    archives = dict.fromkeys([*_list_debian_mirrors(), DEBIAN_ARCHIVE])
+    return [UPSTREAM_URL, *(archive + DEBIAN_PATH for archive in archives)]
 
 
 def _list_debian_mirrors() -> list[str]:
@@ -99,7 +126,7 @@ def _list_debian_mirrors() -> list[str]:
         output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     except OSError:
         return []
-    return list(dict.fromkeys(re.findall(r"^https?://\S+/debian/$", output, re.MULTILINE)))
+    return re.findall(r"^https?://\S+/debian/$", output, re.MULTILINE)
 
 
 def _extract(source: str, tree: Path) -> None:
@@ -132,7 +159,7 @@ def _read_needed_files(source: str) -> Generator[tuple[str, bytes]]:
                 raise _UnusableSourceError("it is too large")
             yield name, contents
     except _READ_ERRORS as error:
-        raise _UnusableSourceError(str(error)) from None
+        raise _UnusableSourceError(str(error)) from error
 
 
 def _open_tree(root: Path) -> Iterator[tuple[str, IO[bytes]]]:
@@ -155,8 +182,12 @@ def _open_tarball(source: str) -> Iterator[tuple[str, IO[bytes]]]:
 
 
 def _open_stream(source: str) -> IO[bytes]:
-    if source.startswith(("http://", "https://")):
-        response: IO[bytes] = urllib.request.urlopen(source, timeout=_NETWORK_TIMEOUT_S)
+    if source.startswith(_URL_SCHEMES):
+        try:
+            response: IO[bytes] = urllib.request.urlopen(source, timeout=_NETWORK_TIMEOUT_S)
+        except urllib.error.HTTPError as error:
+            error.close()  # It holds the connection.
+            raise
         return response
     return open(source, "rb")
 

@@ -7,7 +7,10 @@ import io
 import os
 import socket
 import tarfile
-from collections.abc import Mapping
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -39,6 +42,11 @@ def pin_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = [f"{hashlib.sha256(data).hexdigest()}  {name}\n" for name, data in NEEDED.items()]
     checksum = hashlib.sha256("".join(lines).encode()).hexdigest()
     monkeypatch.setattr(linux_source, "SOURCE_CHECKSUM", checksum)
+
+
+@pytest.fixture(autouse=True)
+def retry_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(linux_source, "_RETRY_DELAYS_S", (0, 0))
 
 
 @pytest.fixture
@@ -114,6 +122,52 @@ def test_each_unusable_source_is_named_and_the_next_is_tried(
     assert read_tree(tree) == NEEDED
 
 
+@contextmanager
+def serve(tarball: bytes, responses: list[str]) -> Iterator[str]:
+    """Yield a URL. Each request removes its response: a status, "hang-up", "half" or "whole"."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            response = responses.pop(0)
+            if response.isdecimal():
+                self.send_error(int(response))
+            elif response != "hang-up":
+                self.send_response(200)
+                self.send_header("Content-Length", str(len(tarball)))
+                self.end_headers()
+                self.wfile.write(tarball if response == "whole" else tarball[: len(tarball) // 2])
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}/linux.tar.xz"
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize("failure", ["503", "429", "hang-up", "half"])
+def test_download_that_may_have_failed_by_chance_is_retried(
+    failure: str, tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tarball = Path(write_tarball(tmp_path / "good", NEEDED)).read_bytes()
+    with serve(tarball, [failure, failure, "whole"]) as url:
+        monkeypatch.setenv(SOURCE_VARIABLE, url)
+        fetch_source(tree)
+    assert read_tree(tree) == NEEDED
+
+
+@pytest.mark.parametrize("failures", [["404"], ["503", "403"], ["503", "503", "502"]])
+def test_retries_end_at_a_refusal_or_the_third_failure(
+    failures: list[str], tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    responses = [*failures, "whole"]
+    with serve(b"", responses) as url:
+        monkeypatch.setenv(SOURCE_VARIABLE, url)
+        with pytest.raises(InfrastructureError, match=f"{url}: HTTP Error {failures[-1]}"):
+            fetch_source(tree)
+    assert responses == ["whole"]
+
+
 def test_oversized_source_is_refused(
     tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -123,12 +177,16 @@ def test_oversized_source_is_refused(
         fetch_source(tree)
 
 
-def test_debian_mirrors_follow_upstream(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_debian_follows_upstream_everywhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv(SOURCE_VARIABLE)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert linux_source.list_sources() == [linux_source.UPSTREAM_URL]
+    debian = linux_source.DEBIAN_ARCHIVE + linux_source.DEBIAN_PATH
+    assert linux_source.list_sources() == [linux_source.UPSTREAM_URL, debian]
 
-    archives = "http://a.test/debian/ http://a.test/debian/ http://b.test/vendor/ file:/debian/"
+    archives = "http://a.test/debian/ http://a.test/debian/ http://b.test/ubuntu/ file:/debian/"
     (tmp_path / "apt-get").write_text(f"#!/bin/sh\nprintf '%s\\n' {archives}")
     (tmp_path / "apt-get").chmod(0o755)
-    assert linux_source.list_sources()[1:] == [f"http://a.test/debian/{linux_source.DEBIAN_PATH}"]
+    mirror = f"http://a.test/debian/{linux_source.DEBIAN_PATH}"
+    assert linux_source.list_sources()[1:] == [mirror, debian]
