@@ -23,12 +23,19 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-python@v6
         with: {python-version: "3.12"}
-      - name: Install Weaklink and your program
+      - name: Prepare the machine for all faults, and for stack traces
         run: |
-          pip install "$WEAKLINK"
+          sudo apt-get update
+          sudo apt-get install --yes fuse3 libfuse3-dev gdb iptables nftables
+          sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0 kernel.yama.ptrace_scope=0
+      - name: Install Weaklink
+        run: pip install "$WEAKLINK"  # add the libraries that your Python clients and workloads import
+      - name: Install your program
+        run: |
+          python -m venv "$RUNNER_TEMP/program"  # apart from Weaklink's dependencies
+          source "$RUNNER_TEMP/program/bin/activate"
+          echo "$VIRTUAL_ENV/bin" >>"$GITHUB_PATH"
           if [ -f requirements.txt ]; then pip install -r requirements.txt; fi
-      - name: Allow unprivileged network namespaces
-        run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
       - name: Restore previous results
         uses: actions/cache/restore@v5
         with:
@@ -45,7 +52,7 @@ jobs:
       - name: Build the kernel, unless this version of Weaklink has it
         if: contains(env.WEAKLINK_ARGS, '--driver vm')
         run: |
-          sudo apt-get update && sudo apt-get install --yes flex bison bc
+          sudo apt-get install --yes flex bison bc
           weaklink doctor --build-kernel
       - name: Save the kernel for the next run
         if: contains(env.WEAKLINK_ARGS, '--driver vm')

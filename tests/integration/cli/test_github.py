@@ -345,6 +345,9 @@ class FakeActionsRunner:
         (directory / "bin").mkdir(parents=True)
         (directory / "bin/sudo").symlink_to(str(shutil.which("true")))
         if not installs:
+            python = directory / "bin/python"  # The workflow runs it only as `python -m venv`.
+            python.write_text(f'#!/bin/sh\nexec {sys.executable} "$@" --without-pip\n')
+            python.chmod(0o755)
             (directory / "bin/pip").symlink_to(str(shutil.which("true")))
             (directory / "bin/weaklink").symlink_to(Path(sys.executable).with_name("weaklink"))
 
@@ -374,6 +377,8 @@ class FakeActionsRunner:
         self._environment = {**os.environ, **workflow["env"], "GITHUB_RUN_ID": str(self._run_id)}
         self._environment |= {"GITHUB_STEP_SUMMARY": str(self.job_dir / SUMMARY)}
         self._environment["GITHUB_ACTIONS"] = "true"
+        self._environment["GITHUB_PATH"] = str(self.job_dir / "path")
+        self._environment["RUNNER_TEMP"] = str(self.job_dir / "temp")
         self._environment["PATH"] = f"{self._directory}/bin:{os.defpath}"
         del self._environment["GITHUB_TOKEN"]
         if (self._directory / "python/bin/weaklink").exists():
@@ -400,6 +405,10 @@ class FakeActionsRunner:
         inputs = step.get("with", {})
         if "run" in step:
             environment = self._environment | step.get("env", {})
+            added_paths = Path(environment["GITHUB_PATH"])
+            added_paths.touch()
+            for directory in added_paths.read_text().splitlines():
+                environment["PATH"] = f"{directory}:{environment['PATH']}"
             command = ["bash", "-e", "-c", step["run"]]
             process = subprocess.run(
                 command, cwd=workspace, env=environment, capture_output=True, text=True
@@ -454,8 +463,10 @@ def create_repository(plan: str, replacements: dict[str, str]) -> Path:
 
 
 FORGETFUL_SERVER = """
-import os, sys
+import importlib.util, os, sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+assert not importlib.util.find_spec("msgspec"), "the program sees Weaklink's dependencies"
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
