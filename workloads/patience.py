@@ -65,16 +65,23 @@ class Patience:
         """Let each request take `timeout`, until `end` or `extend_timeouts` is called."""
         self.is_active = True
         self._latencies.clear()  # The system may have become slower.
-        self._began_at = self._runner.now
-        self._cpu_uses = yield from self._measure_cpu_use()
+        yield from self.reset_cpu_use()
         yield tell_driver(ExtendTimeoutsCommand(max(timeout, self.min_timeout)))
 
+    def reset_cpu_use(self) -> Script[None]:
+        """Measure the nodes' use of the CPU from now on, if a patient attempt is in progress."""
+        if self.is_active:
+            self._began_at = self._runner.now
+            self._cpu_uses = yield from self._measure_cpu_use()
+
     def end(self) -> Script[None]:
-        """Return to a timeout that suits the latency which has been measured."""
-        yield from self.extend_timeouts(min(TIMEOUT_FACTOR * self.slowest_latency, PATIENT_TIMEOUT))
+        """End any patient attempt, with a timeout that suits the latency which it has measured."""
+        if self.is_active:
+            needed = min(TIMEOUT_FACTOR * self.slowest_latency, PATIENT_TIMEOUT)
+            yield from self.extend_timeouts(needed)
 
     def list_starved_nodes(self) -> Script[tuple[NodeId, ...]]:
-        """Return the nodes that have needed a CPU since `begin`, and have hardly got one."""
+        """Return the nodes that have needed a CPU since `reset_cpu_use`, and hardly got one."""
         uses = yield from self._measure_cpu_use()
         elapsed = self._runner.now - self._began_at
         starved = []

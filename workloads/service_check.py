@@ -71,7 +71,6 @@ class ServiceCheck:
         self._settings = settings
         self._report = report
         report.lease = sequence.lease
-        self._may_retry_patiently = False  # Only once in a check, or else that might never end.
 
     def run_baseline(self) -> Script[None]:
         """Measure how many nodes serve each step, and how the others refuse it."""
@@ -169,15 +168,17 @@ class ServiceCheck:
         failed_at: list[Nanos] = []
         has_failed = False
         self.sender.is_hurried = self._settings.may_hurry
-        self._may_retry_patiently = bool(self._settings.client_timeout)
+        patience = self.sender.patience
         while True:
             needs_streak = streak < rounds * 2**relapses and (
                 streak < 2 or runner.now < streak_start + STREAK_TIME * 2**relapses
             )
             if not needs_streak and turn >= len(keys):
+                yield from patience.end()
                 return
             key = keys[turn % len(keys)]
             started = runner.now
+            yield from patience.reset_cpu_use()
             result = yield from self._check_round(run, key, turn, is_full=needs_streak)
             failure = result.summarize_failures()
             if failure is None:
@@ -218,6 +219,7 @@ class ServiceCheck:
             yield gen.sleep(min(backoff, RETRY_DELAY))
             streak_start = runner.now
 
+        yield from patience.end()
         if relapses > 1:
             failure = replace(failure, is_intermittent=True)
         else:
@@ -232,25 +234,26 @@ class ServiceCheck:
     def _retry_patiently(
         self, failure: ServiceFailure, run: Callable[[Any], ServiceSteps], key: Any, turn: int
     ) -> Script[ServiceFailure | None]:
-        """Repeat a round that timed out with a long timeout, and return the failure if it stays."""
-        if not self._may_retry_patiently:
+        """Repeat a round that timed out with a long timeout, and return the failure if it stays.
+
+        The rest of the check keeps that timeout, because the latency of a slow system varies. A
+        request that still times out has hung.
+        """
+        if not self._settings.client_timeout:
             return failure
-        self._may_retry_patiently = False
-        yield from self.sender.patience.begin()
-        for _ in range(FINAL_ATTEMPTS):  # Until its backlog is gone, a node may give errors too.
-            result = yield from self._check_round(run, key, turn, is_full=True)
-            if not result.failures:
-                yield from self.sender.patience.end()
-                return None
-            if result.has_timed_out:
-                break
-        if result.has_timed_out:  # A node that answers with an error has had a CPU.
-            starved_nodes = yield from self.sender.patience.list_starved_nodes()
-            failure = replace(
-                failure, extended_timeout=PATIENT_TIMEOUT, starved_nodes=starved_nodes
-            )
-        yield from self.sender.patience.end()
-        return failure
+        patience = self.sender.patience
+        if not patience.is_active:
+            yield from patience.begin()
+            for _ in range(FINAL_ATTEMPTS):  # Until its backlog is gone, a node may give errors.
+                result = yield from self._check_round(run, key, turn, is_full=True)
+                if not result.failures:
+                    return None
+                if result.has_timed_out:
+                    break
+            else:
+                return failure  # A node that answers with an error has had a CPU.
+        starved_nodes = yield from patience.list_starved_nodes()
+        return replace(failure, extended_timeout=PATIENT_TIMEOUT, starved_nodes=starved_nodes)
 
     def _is_hopeless(self, failure: ServiceFailure) -> bool:
         """Return whether a round fails because of nodes that have exited, so that none can pass."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -22,6 +23,20 @@ def judge(server: QueueingServer, **keys: Any) -> tuple[str, list[str]]:
 def test_system_that_has_become_slower_than_its_timeout_has_recovered(timeout: str) -> None:
     server = QueueingServer(lambda now: 2 * SECOND if now > 2 * SECOND else MS, workers=100)
     assert judge(server, timeout=timeout) == ("valid", [])
+
+
+@pytest.mark.parametrize(("slowest", "passes"), [(8 * SECOND, True), (3600 * SECOND, False)])
+def test_system_whose_latency_varies_has_recovered_unless_requests_hang(
+    slowest: int, passes: bool, seeds: Any
+) -> None:
+    for seed in seeds(3):
+        rng = random.Random(seed)
+
+        def choose_time(now: int, rng: random.Random = rng) -> int:
+            return slowest if now > 2 * SECOND and rng.random() < 0.3 else MS
+
+        verdict, _ = judge(QueueingServer(choose_time, workers=1000))
+        assert (verdict == "valid") == passes
 
 
 @pytest.mark.parametrize(
