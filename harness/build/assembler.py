@@ -10,6 +10,7 @@ from weaklink.checker.interface import Checker
 from weaklink.checker.run.exits import judge_exit
 from weaklink.harness.analysis.health_check import OperationHealthCheck
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.build import components
 from weaklink.harness.build.checkers import CheckerBuilder
 from weaklink.harness.build.generators import GeneratorBuilder
@@ -21,6 +22,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import Driver, DriverConfig
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
+from weaklink.harness.interfaces.service_check import START_TIMEOUT
 from weaklink.harness.plan.kind import load_class
 from weaklink.harness.plan.schema import Plan
 from weaklink.nemesis.runtime.triggers import parse_triggers
@@ -71,6 +73,7 @@ class RunAssembler:
             wrap_client=wrap_client,
             has_composite_ops=built.workload.wrap_client is not None,
             recovery_time=plan.final_read_delay,
+            restart_timeout=_choose_restart_timeout(plan),
             may_destroy_data=built.may_destroy_data,
             judge_exit=judge_exit,
         )
@@ -112,3 +115,14 @@ class RunAssembler:
 def create_assembler(plan: Plan) -> RunAssembler:
     """Return the assembler for the plan's kind."""
     return load_class(plan.kind.run_assembler, RunAssembler)(plan)
+
+
+def _choose_restart_timeout(plan: Plan) -> Nanos:
+    """Return the time in which a restarted node may load its data before it opens its port.
+
+    It is 0, which leaves the startup timeout, if the plan has its own limit, or if the test has
+    already waited for a restart in vain.
+    """
+    has_limit = plan.sets_system_option("startup_timeout") or plan.recovery_time is not None
+    has_failed = ErrorCode.NODE_START_TIMEOUT in plan.short_waits.errors
+    return 0 if has_limit or has_failed else START_TIMEOUT

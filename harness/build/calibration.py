@@ -86,7 +86,7 @@ class Calibrator:
         has_default_clients = may_drop_clients and plan.has_default_concurrency
         self._fits_clients = has_default_clients and saved.clients is None
         self._fits_rate = plan.rate is None and saved.rate is None
-        self._may_raise_timeout = not plan.sets_timeout
+        self._may_raise_timeout = not plan.sets_system_option("timeout")
         self._fits_timeout = self._may_raise_timeout and saved.timeout is None
 
         clients = plan.concurrency
@@ -94,7 +94,7 @@ class Calibrator:
             clients = min(clients, max(saved.clients, self._node_count))
         rate = min(self._default_rate, plan.rate or saved.rate or UNLIMITED_RATE)
         timeout = built.system.client_settings.timeout
-        if not plan.sets_timeout:
+        if self._may_raise_timeout:
             timeout = max(timeout, saved.timeout or 0)
         self._given = Load(clients, None if rate == UNLIMITED_RATE else rate, timeout)
 

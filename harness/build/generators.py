@@ -375,7 +375,7 @@ class GeneratorBuilder:
             start_timeout=START_TIMEOUT if may_load_data else 0,
             short_waits=self._plan.short_waits,
             client_timeout=self._client_timeout,
-            has_fixed_timeout=self._plan.sets_timeout,
+            has_fixed_timeout=self._plan.sets_system_option("timeout"),
         )
         return ServiceCheck(self._runner, sequence, settings, self._report)
 

@@ -298,6 +298,8 @@ class DriverConfig(Struct, frozen=True):
         hook: The hook that has been applied; see `with_hook`.
         traces_requests: Whether the history shows the clients' requests, as in a smoke run.
         recovery_time: How long a fault excuses errors after it has ended, in nanoseconds.
+        restart_timeout: How long a restarted program may take to accept connections, in
+            nanoseconds, if that is longer than its startup timeout.
         ports: The ports for external programs that share a private loopback interface, in the order
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
@@ -328,6 +330,7 @@ class DriverConfig(Struct, frozen=True):
     hook: DriverConfigHook | None = None
     traces_requests: bool = False
     recovery_time: Nanos = 0
+    restart_timeout: Nanos = 0
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
     may_destroy_data: bool = False

@@ -760,12 +760,11 @@ class Plan(PlanDocument):
         default = choose_episode_concurrency(self.system, self.nodes)
         return self.has_episodes and self.concurrency == default
 
-    @property
-    def sets_timeout(self) -> bool:
-        """Whether the plan sets the `timeout` of the system's operations."""
+    def sets_system_option(self, key: str) -> bool:
+        """Return whether the plan sets an option of the system, or of one of its services."""
         services = self.system.options.get("services")
         parts = [self.system.options, *(services.values() if isinstance(services, Mapping) else ())]
-        return any(isinstance(part, Mapping) and "timeout" in part for part in parts)
+        return any(isinstance(part, Mapping) and key in part for part in parts)
 
     @property
     def has_episodes(self) -> bool:

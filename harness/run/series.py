@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.symptoms import LOST_WRITES, Promise
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.build.build import build_plan
@@ -23,7 +24,7 @@ from weaklink.harness.check.episode_verdicts import NO_FAILOVER
 from weaklink.harness.interfaces.service_check import ServiceSymptom, Wait
 from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import Calibration, Plan, ShortWaits, choose_short_wait
-from weaklink.harness.results.episode_table import EpisodeTable
+from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeTable
 from weaklink.harness.results.run_result import RunResult
 from weaklink.nemesis.episodes.visits import (
     EpisodeVisit,
@@ -179,6 +180,8 @@ def _shorten_waits(
     elif failure:
         expired.add(Wait.RECOVERY)
         errors.add(failure.error)
+    if any(_is_failed_restart(finding) for finding in table.findings):
+        errors.add(ErrorCode.NODE_START_TIMEOUT.value)
     if outcome and outcome.replicas is ReplicaOutcome.DIFFERENT and "convergence" in failed_checks:
         expired.add(Wait.REPLICAS)
     if any(finding.symptom == NO_FAILOVER for finding in table.findings):
@@ -187,6 +190,10 @@ def _shorten_waits(
         expired.add(Wait.CHECKPOINT)
     times = {wait.value: _choose_short_wait(wait, table) for wait in expired}
     return replace(ShortWaits(errors=tuple(sorted(errors))), **times)
+
+
+def _is_failed_restart(finding: EpisodeFinding) -> bool:
+    return finding.verdict is Verdict.INVALID and ErrorCode.NODE_START_TIMEOUT in finding.signature
 
 
 def _choose_short_wait(wait: Wait, table: EpisodeTable) -> Nanos:

@@ -123,7 +123,11 @@ class ExternalCluster(LiveCluster):
         self._launcher = self._create_launcher()
         self._role_timers: dict[NodeId, PollTimer] = {}
         self._probe = ReadinessProbe(
-            system, network, self._is_held_back, backs_off=not config.is_sandboxed
+            system,
+            network,
+            self._is_held_back,
+            restart_timeout_s=config.restart_timeout / SECOND,
+            backs_off=not config.is_sandboxed,
         )
         self.administrator = ClusterAdministrator(
             system,

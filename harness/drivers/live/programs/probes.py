@@ -46,6 +46,7 @@ class ReadinessProbe:
 
     Args:
         is_blocked: Returns whether a fault, or a peer that is down, may hold a node back.
+        restart_timeout_s: How long a restart may take, if that exceeds the startup timeout.
         backs_off: Whether to poll often at first, and then less and less. In a guest, checks take
             no simulated time.
     """
@@ -56,8 +57,10 @@ class ReadinessProbe:
         network: ExternalNetwork,
         is_blocked: Callable[[ClusterMember], bool],
         *,
+        restart_timeout_s: float = 0,
         backs_off: bool = True,
     ) -> None:
+        self._restart_timeout_s = restart_timeout_s
         self._min_interval_s = MIN_READY_INTERVAL_S if backs_off else READY_INTERVAL_S
         self._max_interval_s = MAX_READY_INTERVAL_S if backs_off else READY_INTERVAL_S
         self._system = system
@@ -65,6 +68,11 @@ class ReadinessProbe:
         self.is_blocked = is_blocked
         # For each node, when each kind of probe last reached it.
         self._probe_times: defaultdict[NodeId, dict[str, float]] = defaultdict(dict)
+
+    def choose_timeout_s(self, member: ClusterMember) -> float:
+        """Return the startup timeout of a node's current process."""
+        timeout_s = self._system.service_of(member.name).node_settings.startup_timeout_s
+        return max(timeout_s, self._restart_timeout_s) if member.incarnation > 1 else timeout_s
 
     async def wait_until_up(self, member: ClusterMember, *, stop_if_blocked: bool = False) -> bool:
         """Wait until a node accepts connections and return True, or raise InfrastructureError.
@@ -209,7 +217,7 @@ class ReadinessProbe:
         """
         address = self._network.addresses[member.name]
         settings = self._system.service_of(member.name).node_settings
-        timeout_s = settings.startup_timeout_s
+        timeout_s = self.choose_timeout_s(member)
         started = time.monotonic()
         deadline = started + timeout_s
         while True:

@@ -143,7 +143,7 @@ class NodeStarter:
         """
         member = self._nodes[node]
         settings = self._system.service_of(node).node_settings
-        timeout_s = timeout_s or settings.startup_timeout_s
+        timeout_s = timeout_s or self._probe.choose_timeout_s(member)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while True:
