@@ -165,6 +165,7 @@ class Outages:
         start = self._runner.now
         has_served = yield from self.await_service(nodes_out, timeout, quiet_nodes)
         if not has_served and is_expected and self.retry_patiently and self._may_be_slow(nodes_out):
+            start = self._runner.now  # If they are slow, the first wait could not see them serve.
             has_served = yield from self.retry_patiently(partial(self.await_service, nodes_out))
         if has_served:
             waited = self._runner.now - start

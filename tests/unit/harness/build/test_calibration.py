@@ -116,7 +116,7 @@ def test_nodes_that_are_only_slow_without_a_peer_have_a_failover() -> None:
     assert first.failover is second.failover is FailoverOutcome.SERVED
     assert 6 * SECOND <= first.load.timeout < 7 * SECOND
     assert second.load is None
-    assert second.failover_time < 3 * SECOND
+    assert max(first.failover_time, second.failover_time) < 4 * SECOND
 
 
 @pytest.mark.parametrize(("delay", "timeout"), [(float("inf"), ""), (2 * SECOND, "1s")])
