@@ -24,6 +24,7 @@ from weaklink.harness.interfaces.service_check import (
 from weaklink.workloads.service_rounds import (
     RETRY_DELAY,
     SETTLE_TIME,
+    TIMEOUT,
     Round,
     RoundSender,
     ServiceCheckSettings,
@@ -53,15 +54,23 @@ class Baseline:
     def measure(self) -> Script[None]:
         """Measure how many nodes serve each step, and how the others refuse it."""
         sequence = self._sequence
-        failure = yield from self._measure_key(sequence.list_keys()[0])
+        first_key = sequence.list_keys()[0]
+        failure = yield from self._measure_key(first_key)
         if failure is None and sequence.create_key:
             failure = yield from self._measure_key(sequence.create_key())
-            if failure:
+            if failure and failure.error == TIMEOUT and (yield from self._hangs(first_key)):
+                failure = None  # The requests were right, so the service check will judge this.
+            elif failure:
                 failure = replace(failure, is_new_key=True)
         self._report.baseline_failure = failure
         self._report.setbacks.clear()
         if any(EMPTY in codes for codes in self._report.measured_refusals.values()):
             sequence.on_empty_followers()
+
+    def _hangs(self, key: Any) -> Script[bool]:
+        """Return whether a key that the system has served gets no answer any more."""
+        result = yield from self._run_round(key)
+        return bool(result.failures) and result.has_timed_out
 
     def _measure_key(self, key: Any) -> Script[ServiceFailure | None]:
         """Repeat a round until some node serves each step, and the other nodes' errors persist."""

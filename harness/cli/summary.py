@@ -193,6 +193,8 @@ def format_other_errors(
 
 def _is_explained_by_findings(outcome: RunResult) -> bool:
     """Return whether the findings of a test give every reason for its status."""
+    if not outcome.episode_table.rows:  # Only the checks say why no episode ran.
+        return False
     if any(finding.verdict == Verdict.INVALID for finding in outcome.episode_table.findings):
         return True
     checks = select_new_failures(omit_early_end(outcome.results)).values()

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.integration.plans.test_episode_series import list_verdicts
 from tests.integration.plans.test_episodes import CRASH, load_for
 from tests.support.fakes.scripted_store import StoreRequest, StoreScript, build_script_plan
 from weaklink.checker.interface import Verdict
-from weaklink.checker.proof.symptoms import NO_RECOVERY, Promise
+from weaklink.checker.proof.symptoms import NO_RECOVERY, STALE_READ, Promise
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.check.episode_verdicts import NO_FAILOVER
@@ -18,6 +19,7 @@ from weaklink.harness.cli.summary import format_run_summary
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.executors.series import run_test
 from weaklink.harness.interfaces.service_check import SERVICE_TIMEOUT, START_TIMEOUT
+from weaklink.harness.results.episode_table import Disturbance, EpisodeFinding
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
@@ -136,3 +138,14 @@ def test_missing_failover_ends_its_run_and_is_awaited_only_once(
     assert healed[0] > SERVICE_TIMEOUT and healed[1] < 10 * SECOND
     plan = build_script_plan(need_all_nodes, nemesis=nemesis).plan
     assert "1. No failover" in format_run_summary(result, plan)
+
+
+def test_finding_in_the_baseline_does_not_hide_why_no_episode_ran() -> None:
+    def refuse_new_keys(request: StoreRequest) -> Any:
+        return "status-500" if request.op.f == "write" and request.op.key != 1 else None
+
+    result, _ = run_series(refuse_new_keys, CRASH)
+    stale_read = EpisodeFinding(STALE_READ, Verdict.INVALID, ("crash",), Disturbance.NONE, "stale")
+    result = replace(result, episode_table=replace(result.episode_table, findings=(stale_read,)))
+    plan = build_script_plan(refuse_new_keys, nemesis=[CRASH]).plan
+    assert "did not work before the workload" in format_run_summary(result, plan)

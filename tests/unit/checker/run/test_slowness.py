@@ -77,3 +77,23 @@ def test_long_check_of_a_slow_system_survives_a_brief_error_near_its_end() -> No
     server = QueueingServer(lambda now: 250 * MS)
     server.is_down = lambda now: end - 2 * SECOND < now < end - SECOND
     assert judge(server, **keys) == ("valid", [])
+
+
+@pytest.mark.parametrize(
+    ("hangs_old_keys", "result"),
+    [(True, ("invalid", ["service-stopped"])), (False, ("unknown", ["baseline-failed"]))],
+)
+def test_hang_in_the_baseline_fails_unless_it_only_affects_new_keys(
+    hangs_old_keys: bool, result: tuple[str, list[str]]
+) -> None:
+    class HangingServer(QueueingServer):
+        has_hung = False
+
+        def accept(self, op: Any, now: int, *, is_paused: bool) -> tuple[float, Any]:
+            is_new_key = op.key != 1
+            self.has_hung |= is_new_key and hangs_old_keys
+            if is_new_key or self.has_hung:
+                return float("inf"), op
+            return super().accept(op, now, is_paused=is_paused)
+
+    assert judge(HangingServer()) == result
