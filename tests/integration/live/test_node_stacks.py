@@ -13,7 +13,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.integration.live.test_run_isolation import wait_until
-from tests.support.conformance.scenario import GetView, InjectActions, ScenarioStep, WaitFor
+from tests.support.conformance.scenario import (
+    GetNewOps,
+    GetView,
+    InjectActions,
+    ScenarioStep,
+    WaitFor,
+)
 from tests.support.live.scripted_programs import run_on_program
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
@@ -22,7 +28,7 @@ from weaklink.harness.build.plan_loader import load_plans
 from weaklink.harness.drivers.live.processes.stack_dump import dump_stacks, read_core_stack
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.script import tell_driver
-from weaklink.harness.interfaces.driver import DumpStacksCommand
+from weaklink.harness.interfaces.driver import NODE_LOST, DumpStacksCommand
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.report.text.stacks import condense_dump, select_stacks
@@ -109,6 +115,11 @@ def test_nodes_that_cannot_start_do_not_excuse_each_other(tmp_path: Path, is_bro
             yield InjectActions((StartNode(node),))
             while node in (yield GetView()).up:
                 yield WaitFor(10 * MS)
+        # Nothing restarts them before the final reads, so no episode may wait for them.
+        lost = set()
+        while lost != {"n2", "n3"}:
+            yield WaitFor(10 * MS)
+            lost |= {op.node for op in (yield GetNewOps()) if op.value == NODE_LOST}
         if not is_broken:
             obstacle.unlink()
 

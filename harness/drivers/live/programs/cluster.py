@@ -322,14 +322,16 @@ class ExternalCluster(LiveCluster):
         return replace(super().collect_exit_record(), removed=removed)
 
     def list_lost_nodes(self) -> list[NodeId]:
-        """Return the nodes that have crashed or exited with damage, and are not restarted."""
+        """Return the nodes that have exited, and that nothing restarts before the final reads."""
         crashed = self.failures.list_blamed_starts()
         return [
             node
             for node, member in self._nodes.items()
             if member.process is None
             and (
-                (node, member.start_count) in crashed or self._circumstances.is_dispensable(member)
+                (node, member.start_count) in crashed
+                or node in self.starter.postponed_nodes
+                or self._circumstances.is_dispensable(member)
             )
             and not self.restarts_on_exit(node)
         ]

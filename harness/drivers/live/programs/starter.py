@@ -39,6 +39,7 @@ class NodeStarter:
         restarter: Restarts nodes after their exits, and counts that.
         restart_counts: How often each node has been restarted since a fault last started it.
         starting_nodes: The nodes that were restarted, and do not accept connections yet.
+        postponed_nodes: The nodes that exited while they were cut off. See `retry_postponed`.
         waiting_fault: Is set while a node is held until the nemesis injects a fault.
         yields_to_waiting_fault: Whether that also ends the wait for a node's port. The fault may
             have to kill the node during a recovery that precedes opening the port.
@@ -68,10 +69,10 @@ class NodeStarter:
         self.restarter = AutoRestarter(supervisor, self._restart_after_exit)
         self.restart_counts = Counter[NodeId]()
         self.starting_nodes: set[NodeId] = set()
+        self.postponed_nodes: set[NodeId] = set()
         self.waiting_fault = asyncio.Event()
         self.yields_to_waiting_fault = False
         self._monitored_starts: list[ClusterMember] = []
-        self._postponed: set[NodeId] = set()  # To be started once the cluster is healthy.
         self._stable_at_s: dict[NodeId, float] = {}  # Until when each node is being watched.
         self._has_crash_loop = False
 
@@ -89,7 +90,7 @@ class NodeStarter:
         self._circumstances.record_start(node)
         self._disk_faults.record_start(node)
         self.starting_nodes.add(node)
-        self._postponed.discard(node)
+        self.postponed_nodes.discard(node)
         try:
             await self._supervisor.spawn(member, self._launcher)
             if self._system.service_of(node).implements(SupportsStartHook):
@@ -198,7 +199,7 @@ class NodeStarter:
             self.restarter.schedule(member, is_clean=exit.status == 0)
             self._has_crash_loop |= verdict.completes_loop
         elif verdict.restart is Restart.WHEN_HEALTHY:
-            self._postponed.add(exit.node)
+            self.postponed_nodes.add(exit.node)
         # The heal of a full disk restarts its node in any case.
         elif verdict.restart is Restart.AFTER_DISK_FAULT and exit.disk is DiskTrouble.FAILING:
             if not self._disk_faults.restart_on_heal(exit.node):
@@ -233,7 +234,7 @@ class NodeStarter:
 
         They start in the stages of the first start, so they cannot excuse each other.
         """
-        exited = {node for node in self._postponed if self._nodes[node].process is None}
+        exited = {node for node in self.postponed_nodes if self._nodes[node].process is None}
         if not exited or not await self._are_others_healthy(exited):
             return
         for stage in self._system.startup_stages():
