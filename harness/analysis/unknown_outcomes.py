@@ -9,7 +9,12 @@ from collections.abc import Iterator, Sequence
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.clients.read_ops import is_read
-from weaklink.harness.clients.served import CONDITIONAL_OPERATIONS, ERROR_REPLY, Outcome
+from weaklink.harness.clients.served import (
+    CONDITIONAL_OPERATIONS,
+    ERROR_REPLY,
+    TOO_MANY_REDIRECTS,
+    Outcome,
+)
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
 
@@ -70,7 +75,7 @@ def _identify_response(request: LedgerEntry) -> tuple[str, str] | None:
     if code in _TIMEOUTS:
         return None
     if code in _REDIRECTS:
-        return code, ""
+        return None if TOO_MANY_REDIRECTS in completion.error else (code, "")
     match completion.error:
         case [_, str(text)]:
             phrase = find_phrase(text)

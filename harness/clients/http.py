@@ -35,6 +35,7 @@ from weaklink.harness.clients.request_rendering import (
 )
 from weaklink.harness.clients.requests import BODY_KEYS, ClientRequest, HttpRequest
 from weaklink.harness.clients.response import INCOMPLETE_STATUSES, DeclaredOutcome, check_paths
+from weaklink.harness.clients.served import TOO_MANY_REDIRECTS
 from weaklink.harness.clients.stored_values import decode_stored_value
 from weaklink.harness.clients.template_client import Reply, TemplateClient
 from weaklink.harness.history.op import Op
@@ -243,7 +244,7 @@ class HttpTemplateClient(TemplateClient[ClientRequest, HttpReply]):
                 path = target._replace(scheme="", netloc="").geturl()
             request["url"] = f"{node.http_url}{path}"
 
-        raise IndeterminateError(f"status-{status}", f"more than {MAX_REDIRECTS} redirects")
+        raise IndeterminateError(f"status-{status}", TOO_MANY_REDIRECTS)
 
     def _is_success(self, template: HttpRequest, response: httpx.Response) -> bool:
         status = response.status_code

@@ -19,6 +19,7 @@ PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 READ_ONLY_TXN = "read-only txn"
 WRITING_TXN = "writing txn"
 ERROR_REPLY = "error-reply"  # The error code of an error whose effect nothing states.
+TOO_MANY_REDIRECTS = "too many redirects"  # The message of a request that followed them in vain.
 CONDITIONAL_OPERATIONS = frozenset(("cas", "acquire", "release", "transfer"))
 EMPTY = "empty"  # The error code of a request that found nothing in a queue.
 # A healthy system never rejects these indefinitely, unlike a compare-and-set or a dequeue.

@@ -43,6 +43,10 @@ def test_note_has_the_line_that_declares_the_response(f: str, error: Any, line: 
     assert note.split("`")[1] == line
 
 
+def test_redirects_that_were_followed_in_vain_get_no_advice() -> None:
+    assert not list_notes([["status-307", "too many redirects"]] * 30)
+
+
 def test_line_matches_the_responses_that_name_any_leader_and_no_others() -> None:
     bodies = [f'{{"error": "not the leader", "leader": "n{number % 3}"}}' for number in range(30)]
     [note] = list_notes([["status-503", body] for body in bodies])
