@@ -107,6 +107,16 @@ def test_files_of_the_plan_and_of_weaklink_are_not_state() -> None:
     assert (result.exit_code, list_state_notes(result)) == (EXIT_OK, [])
 
 
+@needs_disks
+def test_file_that_a_power_failure_has_emptied_is_state() -> None:
+    source = STORE.replace(
+        "def read():", "assert not os.path.exists('ran')\nopen('ran', 'w')\ndef read():"
+    )
+    system = {"files": {"store.py": source, "conf/log": "{data}/log"}}
+    result = run(make_plan("no-sync", system=system, nemesis=POWER_FAILURE))
+    assert (result.exit_code, list_state_notes(result)) == (EXIT_FAILED, [])
+
+
 def test_store_without_files_is_recognized() -> None:
     result = run(make_plan("memory", nemesis=[{"episode": "restart", "fault": "kill"}]))
     assert list_state_notes(result) == [NoteCode.NO_STORED_FILES]

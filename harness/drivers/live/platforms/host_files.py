@@ -82,8 +82,8 @@ def is_empty(directory: str, ignored: Collection[str] = ()) -> bool:
     return all(name in ignored for name in os.listdir(directory))
 
 
-def find_stored_file(directory: str, ignored: Sequence[str] = ()) -> str:
-    """Return the relative path of a regular file that is not empty, or "" if a tree has none.
+def find_stored_file(directory: str, ignored: Sequence[str] = (), min_size: int = 1) -> str:
+    """Return the relative path of a regular file of at least `min_size`, or "" if a tree has none.
 
     `ignored` has the relative paths of files and directories to skip, or globs for them.
     """
@@ -97,7 +97,7 @@ def find_stored_file(directory: str, ignored: Sequence[str] = ()) -> str:
                     continue
                 if entry.is_dir():
                     pending.append(path)
-                elif entry.stat().st_size:
+                elif entry.stat().st_size >= min_size:
                     return path
     return ""
 

@@ -37,9 +37,10 @@ _OTHER_ENTRIES = (
 _NOT_DURABLE_HINT = "If the system is not meant to be durable, set `durable: false` under `system`"
 
 
-async def has_data(member: ClusterMember) -> bool:
-    """Return whether a node has stored anything in its data directory."""
-    return bool(await member.host.call(host_files.find_stored_file, member.data_dir, _CACHES))
+async def has_data(member: ClusterMember, min_size: int = 1) -> bool:
+    """Return whether a node has a file of at least `min_size` bytes in its data directory."""
+    path = await member.host.call(host_files.find_stored_file, member.data_dir, _CACHES, min_size)
+    return bool(path)
 
 
 async def describe_stored_state(
@@ -65,7 +66,8 @@ async def describe_stored_state(
         outside = await _find_files_outside_data(replicas, plan_files)
         if outside:
             return [_describe_outside_files(outside)] if has_disk_faults else []
-        if not has_restarts or any([await has_data(member) for member in members]):
+        min_size = 0 if has_disk_faults else 1  # A power failure empties a file without a sync.
+        if not has_restarts or any([await has_data(member, min_size) for member in members]):
             return []
     except InfrastructureError:  # A lost host is reported elsewhere.
         return []
