@@ -92,7 +92,6 @@ class HostNeed(Enum):
     LINK_CONTROL = auto()  # Relays, or else network namespaces with nftables.
     RELAYS = auto()
     CLOCK_SHIMS = auto()
-    FUSE = auto()
     WRITE_TRACKING = auto()  # FUSE, or else seccomp.
 
 
@@ -551,7 +550,7 @@ SLOW_DISK = FaultType(
     is_background=True,
     disturbs_if_skipped=False,
     evidence=RequiredEvidence(("slowed",), "slowed no sync"),
-    needs=frozenset({HostNeed.FUSE}),
+    needs=frozenset({HostNeed.WRITE_TRACKING}),
     tolerance=Tolerance.DECLARED,
     limits=(),
     caveat="",
@@ -571,7 +570,7 @@ FILL_DISK = FaultType(
     is_background=False,
     disturbs_if_skipped=False,
     evidence=RequiredEvidence(("refused",), "rejected no write"),
-    needs=frozenset({HostNeed.FUSE}),
+    needs=frozenset({HostNeed.WRITE_TRACKING}),
     tolerance=Tolerance.DECLARED,
     limits=(),
     caveat="",
@@ -591,7 +590,7 @@ IO_ERROR = FaultType(
     is_background=False,
     disturbs_if_skipped=False,
     evidence=RequiredEvidence(("failed",), "failed no call: check its `files` and `call`"),
-    needs=frozenset({HostNeed.FUSE}),
+    needs=frozenset({HostNeed.WRITE_TRACKING}),
     tolerance=Tolerance.DECLARED,
     limits=("files",),
     caveat="injects I/O errors",

@@ -37,7 +37,7 @@ RESTARTS_WITH_DATA = list_fault_names(
 DURABILITY_FAULTS = list_fault_names(
     lambda fault: (
         fault.name in PROGRAM_FAULTS
-        and (fault.name in RESTARTS_WITH_DATA or HostNeed.FUSE in fault.needs)
+        and (fault.name in RESTARTS_WITH_DATA or HostNeed.WRITE_TRACKING in fault.needs)
     )
 )
 NOT_DURABLE = "The system is not durable."

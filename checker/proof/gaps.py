@@ -32,6 +32,7 @@ class GapCode(StrEnum):
     ADAPTER_TASK_FAILED = "adapter-task-failed"
     EPISODE_UNAVAILABLE = "episode-unavailable"
     DURABILITY_NOT_TESTED = "durability-not-tested"
+    DISK_NOT_OBSERVED = "disk-not-observed"
     LOGS_NOT_CHECKED = "logs-not-checked"
     SESSIONS_NOT_MOVED = "sessions-not-moved"
 

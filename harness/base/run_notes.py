@@ -38,6 +38,7 @@ class NoteCode(StrEnum):
     FULL_NODE_EXITED = "full-node-exited"
     IO_ERROR_EXIT = "io-error-exit"
     DIRECTORY_CHANGES_UNDONE = "directory-changes-undone"
+    DISK_CALLS_REFUSED = "disk-calls-refused"
     NO_STORED_FILES = "no-stored-files"
     FILES_OUTSIDE_DATA = "files-outside-data"
     DAMAGED_NODE_EXITED = "damaged-node-exited"

@@ -15,7 +15,7 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.nemesis.actions import BumpClock
-from weaklink.nemesis.catalog import CORRUPT, RESET, HostNeed
+from weaklink.nemesis.catalog import CORRUPT, RESET
 from weaklink.nemesis.targets import parse_targets
 from weaklink.nemesis.validation.kinds import iter_known_faults
 
@@ -70,7 +70,6 @@ def explain_no_simulation(plan: Plan, system: ExternalSystem) -> str:
 
 def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     name = system.name
-    disk_backend = plan.driver_options.get("disk_backend")
     for path, fault, fault_type in iter_known_faults(plan):
         if fault_type.moves_clocks and (message := _explain_no_clock_faults(plan, fault, system)):
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
@@ -80,11 +79,6 @@ def _check_faults(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
             problem = f"the record format and recovery procedure of {name!r} are unknown"
             message = (
                 f"corrupt supports only state machine systems: {problem}; use corrupt-file instead"
-            )
-            yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if HostNeed.FUSE in fault_type.needs and disk_backend == "syscalls":
-            message = (
-                f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
 

@@ -25,3 +25,12 @@ def explain_unavailable_fault(plan: Plan, system: System, name: str) -> str:
     if problem := explain(name, describe_needs(system, plan.hosts, plan.driver_options)):
         return f"This machine cannot inject them ({problem}); see `weaklink doctor`."
     return ""
+
+
+def lacks_fuse(plan: Plan) -> bool:
+    """Return whether a plan's programs run on this machine, which cannot give them FUSE."""
+    if plan.hosts not in LOCAL_HOST_KINDS:
+        return False
+    from weaklink.harness.machine.doctor import host_probes  # Slow to import.
+
+    return not host_probes.has_fuse(in_guest=plan.driver is DriverMode.VM)

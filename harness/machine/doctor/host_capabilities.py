@@ -150,6 +150,7 @@ HOST_FEATURES = (
             _apt_package("cc", "gcc", "libc6-dev"),
             _apt_package("libfuse3", "libfuse3-dev", "pkg-config"),
         ),
+        fallback="system calls are intercepted instead; there are no strict directories",
     ),
     HostFeature(
         FAULTS_GROUP,

@@ -80,8 +80,6 @@ def explain_unavailable_fault(name: str, platform: PlatformNeeds) -> str:
         return explain_no_partitions(platform, _probe_links)
     if HostNeed.CLOCK_SHIMS in needs:
         return _explain_missing("shims")
-    if HostNeed.FUSE in needs:
-        return _explain_missing_fuse()
     if HostNeed.WRITE_TRACKING in needs and _explain_missing_fuse():
         return _explain_missing("seccomp")
     return ""
@@ -97,9 +95,12 @@ def explain_unavailable_guest_fault(name: str, platform: PlatformNeeds) -> str:
         return explain_no_partitions(platform, _probe_guest_links)
     if HostNeed.CLOCK_SHIMS in needs:
         return _explain_missing("shims")
-    if HostNeed.FUSE in needs:
-        return _explain_unbuilt_fuse()
     return ""
+
+
+def has_fuse(*, in_guest: bool) -> bool:
+    """Return whether the disk backend `fuse` works on this machine, or in a guest of it."""
+    return not (_explain_unbuilt_fuse() if in_guest else _explain_missing_fuse())
 
 
 @cache

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+from weaklink.harness.build.host_faults import lacks_fuse
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.schema import Plan
@@ -35,6 +36,10 @@ def may_have_strict_directories(base: ResolvedPlan) -> bool:
     plan = base.plan
     if "strict_directories" in plan.driver_options:
         return bool(plan.driver_options["strict_directories"])
-    if any(HostNeed.FUSE in get_fault_type(name).needs for name in plan.fuzz.excluded_faults):
-        return False  # FUSE may be unavailable.
-    return isinstance(base.system, ExternalSystem) and base.system.capabilities.syncs_directories
+    if not (isinstance(base.system, ExternalSystem) and base.system.capabilities.syncs_directories):
+        return False
+    # Other hosts are not examined, so a plan says that they lack FUSE by excluding a disk fault.
+    excluded = map(get_fault_type, plan.fuzz.excluded_faults.keys() - POWER_FAILURES)
+    if any(HostNeed.WRITE_TRACKING in fault.needs for fault in excluded):
+        return False
+    return not lacks_fuse(plan)

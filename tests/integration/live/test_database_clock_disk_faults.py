@@ -195,19 +195,18 @@ def test_loss_age_shows_that_redis_did_not_sync_its_previous_log(
     assert any(map(is_invalid, ("3500ms", "3900ms"))) == loses_old_writes
 
 
-@pytest.mark.parametrize("restriction", ["driver_options.disk_backend=syscalls", "driver=sim"])
 @pytest.mark.parametrize(
-    "feature", ["driver_options.strict_directories=true", "nemesis=[{fault: io-error}]"]
+    ("restriction", "feature"),
+    [
+        ("driver_options.disk_backend=syscalls", "driver_options.strict_directories=true"),
+        ("driver=sim", "driver_options.strict_directories=true"),
+        ("driver=sim", "nemesis=[{fault: io-error}]"),
+    ],
 )
-def test_features_of_fuse_are_rejected_without_it(restriction: str, feature: str) -> None:
+def test_features_are_rejected_where_they_are_missing(restriction: str, feature: str) -> None:
     with pytest.raises(PlanError) as caught:
         load_plan(DATABASE_PLANS / "redis-synced.yaml", [restriction, feature])
     assert {issue.code for issue in caught.value.issues} == {OptionCode.UNSUPPORTED}
-
-
-def test_disk_backend_is_rejected_for_unsupported_fault() -> None:
-    with pytest.raises(PlanError, match="fill-disk"):
-        load_plan(DATABASE_PLANS / "redis-full-disk.yaml", ["driver_options.disk_backend=syscalls"])
 
 
 @pytest.mark.real

@@ -18,7 +18,7 @@ import pytest
 
 from tests.support.fuse_mount import FuseDiskMount, write
 from weaklink.harness.base.file_names import SYNCED_DIR
-from weaklink.harness.drivers.live.disks import fuse
+from weaklink.harness.drivers.live.disks import disk_log, fuse, io_errors
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.disks.wal import (
     DELAYED_SYNCS_SLOT,
@@ -381,3 +381,27 @@ def test_sync_does_not_copy_the_hole_of_a_preallocated_log(disk: FuseDiskMount) 
     write(path, b"end", offset=1 << 24, sync=False)
     write(path, b"header", offset=0, sync=True)
     assert (disk.data_dir.with_name(SYNCED_DIR) / "log").stat().st_blocks < 1000
+
+
+@pytest.mark.needs("power failures (databases)")
+def test_syncfs_fails_for_the_node_but_not_for_weaklink(disk: FuseDiskMount) -> None:
+    node_dir = str(disk.node_dir)
+    io_errors.start_errors(node_dir, "sync", "*", None)
+    write(disk.data_dir / "kept", b"record", sync=False)
+    fuse.sync_files(node_dir)
+    write(disk.data_dir / "lost", b"record", sync=False)
+    program = "import ctypes, os; print(ctypes.CDLL(None).syncfs(os.open('.', os.O_RDONLY)))"
+    command = [*fuse.make_node_prefix(node_dir), sys.executable, "-c", program]
+    assert subprocess.check_output(command, cwd=disk.data_dir) == b"-1\n"
+    assert disk.power_fail() == {"files": 1, "bytes": 6, "synced": 1}
+
+
+def test_refused_call_is_named(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    mount = FuseDiskMount(tmp_path)
+    mount.mount()
+    try:
+        with pytest.raises(OSError, match="not supported"):
+            os.setxattr(mount.data_dir, "user.checksum", b"1")
+    finally:
+        mount.unmount()
+    assert f"{disk_log.REFUSED}: setxattr\n" in capfd.readouterr().err

@@ -17,6 +17,7 @@ from tests.support.oracles.directories import Inode, ModelFileSystem
 from tests.support.seeds import Seeds
 from weaklink.harness.base.file_names import WORK_DIR
 from weaklink.harness.drivers.live.disks import fuse
+from weaklink.harness.drivers.live.processes import libc
 
 pytestmark = pytest.mark.needs("disk faults (databases)")
 
@@ -207,3 +208,17 @@ def test_random_calls_match_brute_force_model(disk: FuseDiskMount, seeds: Seeds)
             for path in sorted(found, reverse=True)[:-1]:
                 (os.unlink if found[path] else os.rmdir)(disk.data_dir / path)
                 model.delete(path)
+
+
+@pytest.mark.parametrize("is_synced", [False, True])
+def test_exchange_is_undone_as_a_whole(disk: FuseDiskMount, is_synced: bool) -> None:
+    write(disk.data_dir / "first", b"file", sync=True)
+    (disk.data_dir / "second").mkdir()
+    fuse.sync_files(str(disk.node_dir))
+    first, second = (bytes(disk.data_dir / name) for name in ("first", "second"))
+    libc.call_libc("renameat2", 0, first, 0, second, 2)  # RENAME_EXCHANGE
+    if is_synced:
+        fuse.sync_files(str(disk.node_dir))
+    undone = disk.power_fail().get("undone", [])
+    assert undone == ([] if is_synced else ["exchange first and second"])
+    assert (disk.data_dir / ("second" if is_synced else "first")).read_bytes() == b"file"

@@ -23,7 +23,7 @@ import weaklink.harness.drivers.live.links.proxy_main
 import weaklink.harness.drivers.live.platforms.ssh.remote_agent
 from weaklink.harness.drivers.live.clocks import faketime
 from weaklink.harness.drivers.live.platforms import capability_probe, host_files, port_reservation
-from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp
+from weaklink.harness.drivers.live.disks import file_damage, fuse, syscalls, tracked_disk, tracker
 from weaklink.harness.drivers.live.platforms.ssh import nat
 from weaklink.harness.build import components
 from weaklink.harness.interfaces.driver import SystemSpec

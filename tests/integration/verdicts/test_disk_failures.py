@@ -8,9 +8,12 @@ from typing import Any
 
 import pytest
 
+from tests.support.disk_backends import BACKENDS
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.build.build import load_plan
-from weaklink.harness.drivers.live.disks import io_errors
+from weaklink.harness.drivers.live.disks import io_errors, seccomp
+from weaklink.harness.drivers.live.disks.tracker_names import REPORT_ONLY
 from weaklink.harness.drivers.live.programs.probes import ReadinessProbe
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
@@ -20,7 +23,7 @@ pytestmark = [pytest.mark.live, pytest.mark.needs("disk faults (databases)")]
 
 # A set that stores each element in a file of its own. Its arguments end with two pieces of code.
 SERVER_SOURCE = """
-import json, os, signal, sys, time
+import ctypes, json, os, signal, sys, time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import TCPServer
 
@@ -61,6 +64,10 @@ class Handler(BaseHTTPRequestHandler):
 HTTPServer.server_bind = TCPServer.server_bind  # Skip the DNS lookup.
 HTTPServer(("", int(port)), Handler).serve_forever()
 """
+REWRITE_AND_SYNC_ALL = (
+    "os.unlink(self.path[1:]); file = open(self.path[1:], 'wb', 0); file.write(b'added');"
+    "ctypes.CDLL(None).syncfs(file.fileno())"
+)
 IO_ERROR = {"fault": "io-error", "targets": "n1", "at": "300ms", "duration": "1s"}
 AFTERWARDS = {"targets": "n1", "at": "5s", "duration": "100ms"}
 KILL = {"fault": "kill", **AFTERWARDS}
@@ -221,3 +228,25 @@ def test_power_failure_does_not_undo_a_wipe() -> None:
     result = run_server(wipe, POWER_FAILURE, driver_options={"strict_directories": True})
     assert result.directory
     assert "delete" not in (result.directory / "n1/undone.log").read_text()
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_server_that_cannot_be_observed_keeps_its_data_and_has_a_gap(
+    backend: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A process can have only one seccomp listener, as under some runtimes of containers.
+    make_command = seccomp.make_tracker_command
+    monkeypatch.setattr(
+        seccomp,
+        "make_tracker_command",
+        lambda node_dir: (*make_command(node_dir), REPORT_ONLY, *make_command(node_dir)),
+    )
+    result = run_server(
+        POWER_FAILURE | {"at": "1s"},
+        after_write=REWRITE_AND_SYNC_ALL,
+        driver_options={"disk_backend": backend},
+        time_limit="2s",
+        recovery_time="20s",
+    )
+    assert list_problems(result) == {"completeness": "unknown"}
+    assert [gap.code for gap in result.gaps] == [GapCode.DISK_NOT_OBSERVED]

@@ -2,9 +2,8 @@
 
 A backend wraps each node's data directory, and is used only if the plan has disk faults.
 
-The FUSE backend (fuse.py) supports all disk faults. The seccomp backend (seccomp.py) intercepts a
-program's syncs on the machine's real disk: it needs no packages, but can only lose and tear
-unsynced writes, and cannot undo changes to directories.
+Both backends support all disk faults. `fuse` is a file system. `syscalls` intercepts a program's
+calls on the machine's real disk: it needs no packages, but cannot undo changes to directories.
 """
 
 from __future__ import annotations
@@ -13,16 +12,18 @@ import asyncio
 import signal
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.base.text import pluralize
-from weaklink.harness.drivers.live.disks import file_damage, fuse, io_errors, seccomp
-from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
+from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.drivers.live.disks import disk_log, file_damage, fuse, io_errors, syscalls
+from weaklink.harness.drivers.live.disks.disk_control import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.nodes.clock_disk_faults import apply_disk_fault_to
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import DiskBackend, LiveOptions
@@ -44,7 +45,7 @@ from weaklink.nemesis.runtime.actions import NodeFaults
 
 BACKEND_MODULES: dict[str, ModuleType] = {  # In order of preference.
     DiskBackend.FUSE: fuse,
-    DiskBackend.SYSCALLS: seccomp,
+    DiskBackend.SYSCALLS: syscalls,
 }
 SYNC_TIMEOUT_S = 60.0
 UNMOUNT_TIMEOUT_S = 60.0  # Generous, because a node whose disk is not mounted again stays down.
@@ -52,7 +53,10 @@ MAX_MOUNT_POLLS = 1000  # 20 s in total.
 MOUNT_POLL_INTERVAL_S = 0.02
 MAX_NOTED_CHANGES = 5
 UNDONE_CHANGES_FILE = "undone.log"
-FUSE_LOG_FILE = "disk.log"
+UNOBSERVED_REMEDY = (
+    "Start the server directly and as one user, or try the other `disk_backend`; `weaklink doctor` "
+    "says what that needs. The node's disk.log lists all causes."
+)
 DISK_ACTIONS = frozenset({PowerFailure, SlowDisk, FillDisk, FailDiskCalls})
 
 
@@ -71,10 +75,13 @@ class ExternalDisks:
     ) -> None:
         self.backend = ""
         self._disk_actions = nemesis.required_actions & DISK_ACTIONS
+        self._loses_data = not self._disk_actions.isdisjoint({PowerFailure, FailDiskCalls})
         self._requested_backend = options.disk_backend
         self._is_strict = options.strict_directories and PowerFailure in self._disk_actions
         self._reorders_pages = not (options.ordered_writes or needs_ordered_writes)
         self._undone_changes: dict[NodeId, list[Sequence[str]]] = {}  # Of each power failure.
+        self._members: dict[NodeId, ClusterMember] = {}  # Those whose disks are prepared.
+        self._records: dict[str, dict[NodeId, list[str]]] = {}  # Of their logs, by kind.
         self._fuse_processes: dict[NodeId, ProcessHandle] = {}
         # Nodes whose hosts already have commands to clean up the disk when the run ends.
         self._cleanup_registered: set[NodeId] = set()
@@ -82,9 +89,8 @@ class ExternalDisks:
     async def select_backend(self, hosts: Sequence[Host]) -> None:
         """Choose the disk backend, if the plan has disk faults.
 
-        With `auto`, a plan whose only disk fault is power failure gets the first backend that all
-        hosts support, unless it has strict directories. Other plans get FUSE. If the chosen backend
-        is unavailable, `mount` reports why.
+        With `auto`, a plan gets the first backend that all hosts support, or with strict
+        directories, FUSE. If the chosen backend is unavailable, `mount` reports why.
         """
         if not self._disk_actions:
             return
@@ -93,8 +99,7 @@ class ExternalDisks:
             if self._requested_backend == DiskBackend.AUTO
             else self._requested_backend
         )
-        needs_fuse = self._is_strict or self._disk_actions != {PowerFailure}
-        if self._requested_backend == DiskBackend.AUTO and not needs_fuse:
+        if self._requested_backend == DiskBackend.AUTO and not self._is_strict:
             for backend, module in BACKEND_MODULES.items():
                 if not any([await host.call(module.unavailable_reason) for host in hosts]):
                     self.backend = backend
@@ -113,10 +118,14 @@ class ExternalDisks:
         """
         if not self.backend:
             return ()
-        if self.backend != DiskBackend.FUSE:
-            return await self._prepare(member)
         call = member.host.call
-        if member.name not in self._fuse_processes:
+        if member.name not in self._members:
+            self._members[member.name] = member
+            await call(disk_log.clear, member.directory)
+        prefix: Sequence[str] = ()
+        if self.backend != DiskBackend.FUSE:
+            prefix = await self._prepare(member)
+        elif member.name not in self._fuse_processes:
             await self._mount_fuse(member)
         if FailDiskCalls in self._disk_actions:
             await call(io_errors.forget_last_error, member.directory)
@@ -124,9 +133,10 @@ class ExternalDisks:
                 # As a clean reboot would, drop the data that failed syncs left in the cache.
                 await self.sync_mount(member)
                 await self.discard_unsynced(member, torn=False, fraction=0.0)
-        if self._disk_actions.isdisjoint({PowerFailure, FailDiskCalls}):
-            return ()
-        return tuple(await call(fuse.make_node_prefix, member.directory))
+        if self.backend == DiskBackend.FUSE and self._loses_data:
+            has_slow_syncs = SlowDisk in self._disk_actions
+            prefix = await call(fuse.make_node_prefix, member.directory, has_slow_syncs)
+        return tuple(prefix)
 
     async def _prepare(self, member: ClusterMember, *arguments: object) -> Sequence[str]:
         """Return the result of the backend's `prepare_disk`, and register the disk's cleanup."""
@@ -148,7 +158,7 @@ class ExternalDisks:
     async def _mount_fuse(self, member: ClusterMember) -> None:
         call = member.host.call
         directory = member.directory
-        log_path = f"{directory}/{FUSE_LOG_FILE}"
+        log_path = f"{directory}/{disk_log.DISK_LOG_FILE}"
         command = await self._prepare(member, self._is_strict)
         fuse_process = await member.host.start(
             ProcessSpec(
@@ -176,21 +186,12 @@ class ExternalDisks:
 
     async def sync_data(self, member: ClusterMember, prefix: Sequence[str]) -> None:
         """Sync all files of a node that is down. `prefix` is the result of `mount`."""
-        if self.backend == DiskBackend.FUSE:
-            await self.sync_mount(member)
-        elif self.backend:
-            command = [*prefix, "find", member.data_dir, "-type", "f", "-exec", "sync", "{}", "+"]
-            result = await member.host.run(command, timeout_s=SYNC_TIMEOUT_S)
-            if result.exit_code:
-                raise InfrastructureError(
-                    f"node {member.name}: cannot sync its files: {result.first_line}",
-                    code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
-                )
+        await self.sync_mount(member)
 
     async def sync_mount(self, member: ClusterMember) -> None:
-        """Sync all files and directories of a node, if FUSE is mounted on its data directory."""
-        if member.name in self._fuse_processes:
-            await member.host.call(fuse.sync_files, member.directory)
+        """Sync all files and directories of a node that is down, if `mount` has prepared it."""
+        if member.name in self._members:
+            await member.host.call(BACKEND_MODULES[self.backend].sync_files, member.directory)
 
     async def sync_running_node(self, member: ClusterMember) -> None:
         """Sync all files of a running node, if the plan has faults that lose unsynced data.
@@ -198,15 +199,15 @@ class ExternalDisks:
         Raises:
             InfrastructureError: If the files cannot be synced.
         """
-        if self._disk_actions.isdisjoint({PowerFailure, FailDiskCalls}):
+        if not self._loses_data:
             return
         call = member.host.call
         if self.backend == DiskBackend.FUSE:
             await self.sync_mount(member)
         elif self.backend == DiskBackend.SYSCALLS:
             deadline = time.monotonic() + SYNC_TIMEOUT_S
-            await call(seccomp.request_sync, member.directory)
-            while member.is_active() and await call(seccomp.is_sync_pending, member.directory):
+            await call(syscalls.request_sync, member.directory)
+            while member.is_active() and await call(syscalls.is_sync_pending, member.directory):
                 if time.monotonic() > deadline:
                     raise InfrastructureError(
                         f"node {member.name}: cannot sync its files within {SYNC_TIMEOUT_S:g} s",
@@ -226,6 +227,9 @@ class ExternalDisks:
             The counts of `apply_power_loss`, with "lost" in place of "files". If changes to
                 directories were undone, "undone" counts them.
         """
+        if await member.host.call(disk_log.is_blind, member.directory):
+            await self.sync_mount(member)
+            await member.host.call(disk_log.end_blindness, member.directory)
         if self.backend == DiskBackend.FUSE:
             await self._unmount(member)
         discard = BACKEND_MODULES[self.backend].discard_unsynced
@@ -247,9 +251,37 @@ class ExternalDisks:
             host_files.write_inside, member.log_directory, UNDONE_CHANGES_FILE, text.encode()
         )
 
+    async def collect_records(self) -> None:
+        """Read what the backend did not observe or refused, for `find_gaps` and `list_notes`."""
+        for kind in (disk_log.UNOBSERVED, disk_log.REFUSED):
+            records = self._records[kind] = {}
+            for node, member in self._members.items():
+                with suppress(InfrastructureError):  # A lost host is reported elsewhere.
+                    texts = await member.host.call(disk_log.read_records, member.directory, kind)
+                    if texts:
+                        records[node] = texts
+
+    def find_gaps(self) -> list[Gap]:
+        """Return a gap for each node whose disk faults had to spare what was not observed."""
+        return [
+            Gap(
+                GapCode.DISK_NOT_OBSERVED,
+                f"the disk of {node} was not fully observed: {sanitize_line(cause)}",
+                UNOBSERVED_REMEDY,
+            )
+            for node, (cause, *_) in self._records.get(disk_log.UNOBSERVED, {}).items()
+        ]
+
     def list_notes(self) -> list[RunNote]:
-        """Return a note for each node on which power failures undid changes to directories."""
+        """Return notes on refused calls, and on the changes to directories that were undone."""
         notes = []
+        if refusals := self._records.get(disk_log.REFUSED):
+            calls = ", ".join(sorted({call for calls in refusals.values() for call in calls}))
+            message = (
+                f"the disk backend `{self.backend}` refused these calls of {', '.join(refusals)}: "
+                f"{sanitize_line(calls)}. If the program needs them, choose another `disk_backend`"
+            )
+            notes.append(RunNote(NoteCode.DISK_CALLS_REFUSED, message))
         for node, failures in self._undone_changes.items():
             count = pluralize(sum(map(len, failures)), "unsynced directory change")
             latest = failures[-1][-MAX_NOTED_CHANGES:]

@@ -35,6 +35,7 @@ class RecordKind(StrEnum):
 
     CREATE = "create"
     RENAME = "rename"
+    EXCHANGE = "exchange"
     DELETE = "delete"
     # FUSE also reports this as the first half of a rename that replaces an open file.
     DELETE_OPEN = "delete-open"
@@ -48,12 +49,12 @@ class DirectoryRecord(NamedTuple):
     Attributes:
         kind: What happened.
         inode: What was created, renamed, deleted or synced.
-        is_directory: Whether that is a directory.
+        is_directory: Whether that is a directory, or in an exchange, whether either is.
         old_parent: The directory that lost an entry.
         old_path: The path of that entry at the time, relative to the data directory.
         new_parent: The directory that gained an entry.
         new_path: The path of that entry at the time.
-        replaced: What a rename deleted from `new_path`.
+        replaced: What a rename deleted from `new_path`, or an exchange moved from there.
     """
 
     kind: RecordKind
@@ -79,6 +80,8 @@ class DirectoryRecord(NamedTuple):
         """Describe a change, as in "rename a.tmp to a"."""
         if self.kind is RecordKind.RENAME:
             text = f"rename {self.old_path} to {self.new_path}"
+        elif self.kind is RecordKind.EXCHANGE:
+            text = f"exchange {self.old_path} and {self.new_path}"
         elif self.kind is RecordKind.CREATE:
             text = f"create {self.new_path}"
         else:
@@ -180,7 +183,7 @@ def find_lost_changes(
             are_moves_durable = True
         if record.is_directory and record.kind is RecordKind.DELETE:
             durable_directories.add(record.inode)
-        if record.is_directory and record.replaced:
+        if record.is_directory and record.kind is RecordKind.RENAME and record.replaced:
             durable_directories.add(record.replaced)
     return lost[::-1]
 
@@ -201,12 +204,23 @@ class _TreeEditor:
             self._move(change.inode, change.is_directory, change.new_entry, change.old_entry)
             if change.replaced:
                 self._restore(change.replaced, change.is_directory, change.new_entry)
+        elif change.kind is RecordKind.EXCHANGE:
+            self._exchange_back(change)
         elif change.kind is not RecordKind.CREATE:
             self._restore(change.inode, change.is_directory, change.old_entry)
         elif change.is_directory:  # It may have entries that were synced.
             self._move(change.inode, True, change.new_entry, self._get_log_entry(change.inode))
         else:
             self._find_path(change.new_entry).unlink()
+
+    def _exchange_back(self, change: DirectoryRecord) -> None:
+        aside = DirectoryEntry(self._log_inode, RecordKind.EXCHANGE)
+        for inode, source, target in (
+            (change.inode, change.new_entry, aside),
+            (change.replaced, change.old_entry, change.new_entry),
+            (change.inode, aside, change.old_entry),
+        ):
+            self._move(inode, inode in self._locations, source, target)
 
     def _scan(self, inode: int, path: Path) -> None:
         for child in path.iterdir():

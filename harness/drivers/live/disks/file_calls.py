@@ -76,7 +76,6 @@ class FileCallReporter:
         self._triggers, self._is_recording = marshal.loads(channel.recv(MAX_MESSAGE_BYTES))
         channel.settimeout(ANSWER_TIMEOUT_S)
         self._path_calls = PATH_CALLS[seccomp_filter.MACHINE]
-        self._sync_calls = seccomp_filter.SYSCALLS_BY_ARCH[seccomp_filter.MACHINE][2]
         self._request_number = 0
         self._repeating_threads: set[int] = set()
         self._second = 0
@@ -84,7 +83,7 @@ class FileCallReporter:
 
     def report(self, call: seccomp.InterceptedCall) -> bool:
         """Report a call. Return True if its thread must stop before it, and repeat it later."""
-        if call.tid in self._repeating_threads:
+        if call.tid in self._repeating_threads and call.name in seccomp_filter.FILE_SYNCS:
             self._repeating_threads.remove(call.tid)
             return False
         # A bad argument, a killed thread or a lost controller must not change the call's result.
@@ -122,9 +121,9 @@ class FileCallReporter:
 
     def _decode(self, call: seccomp.InterceptedCall) -> FileOperation | None:
         """Return what a call is about to do in the data directory, if anything."""
-        if call.number in self._sync_calls:
+        if call.name in seccomp_filter.FILE_SYNCS:
             verb = SYNCS
-            paths = [os.readlink(f"/proc/{call.tid}/fd/{call.args[0] & 0xFFFFFFFF}")]
+            paths = [os.readlink(call.locate_descriptor())]
         elif call.number in self._path_calls:
             verb, arguments = self._path_calls[call.number]
             paths = [self._resolve_path(call, *positions) for positions in arguments]

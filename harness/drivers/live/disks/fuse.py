@@ -1,8 +1,7 @@
 """A disk backend for external programs that tracks synced data in a FUSE file system.
 
 The file system (native/fuse_fs.c) keeps a second copy of each file with the data that an fsync has
-made durable. It reads slow-disk and full-disk faults from the same control file as state machine
-nodes (see wal.py).
+made durable. It reads its faults from the node's control file (see disk_control.py).
 
 A node's directory contains:
 
@@ -24,10 +23,15 @@ from typing import Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.file_names import DATA_DIR, DISK_DIRECTORIES, SYNCED_DIR, WORK_DIR
-from weaklink.harness.drivers.live.disks import seccomp, seccomp_filter, tracker_names
+from weaklink.harness.drivers.live.disks import disk_log, seccomp, seccomp_filter, tracker_names
 from weaklink.harness.drivers.live.disks.directory_log import undo_unsynced_changes
+from weaklink.harness.drivers.live.disks.disk_control import DISK_CONTROL_FILE
+from weaklink.harness.drivers.live.disks.fuse_syncs import (
+    END_SYNC,
+    WEAKLINK_THREAD,
+    announce_to_all_files,
+)
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss, restore_directory
-from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
 from weaklink.harness.drivers.live.native.native_build import ensure_built
 from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.drivers.live.platforms.slow_calls import slow_call
@@ -69,21 +73,19 @@ def prepare_disk(node_dir: str, strict_directories: bool = False) -> list[str]:
     return [str(program), *(str(Path(node_dir) / name) for name in names)]
 
 
-def make_node_prefix(node_dir: str) -> list[str]:
-    """Return the arguments before a node's command that let its `sync` and `syncfs` take effect.
-
-    Linux does not pass these calls to FUSE. Without seccomp, the result is empty, and they do
-    nothing.
-    """
-    if seccomp_filter.explain_unholdable():
+def make_node_prefix(node_dir: str, has_slow_syncs: bool = False) -> list[str]:
+    """Return the arguments before a node's command that start its tracker; see fuse_syncs.py."""
+    if reason := seccomp_filter.unavailable_reason():
+        disk_log.record_blindness(node_dir, f"`sync` and `syncfs` cannot be seen ({reason})")
         return []
-    return [*seccomp.make_tracker_command(node_dir), tracker_names.FORWARD_SYNCS]
+    mode = tracker_names.DELAY_SYNCS if has_slow_syncs else tracker_names.FORWARD_SYNCS
+    return [*seccomp.make_tracker_command(node_dir), mode]
 
 
 @slow_call
 def sync_files(node_dir: str) -> None:
     """Sync all files and directories of a mounted disk, whatever faults it has."""
-    seccomp.sync_fuse_mount(Path(node_dir) / DATA_DIR, is_by_node=False)
+    announce_to_all_files(Path(node_dir) / DATA_DIR, END_SYNC, WEAKLINK_THREAD)
 
 
 def unmount_command(node_dir: str) -> list[str]:

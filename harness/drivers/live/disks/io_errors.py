@@ -1,7 +1,6 @@
-"""Set up I/O errors in the control file of the FUSE backend, and read what they did.
+"""Set up I/O errors in a node's disk control file, and read what they did.
 
-These slots follow those in wal.py, and native/fuse_fs.c uses the same ones. All functions run on
-the node's host.
+All functions run on the node's host.
 """
 
 from __future__ import annotations
@@ -10,16 +9,20 @@ import os
 import time
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
+from weaklink.harness.drivers.live.disks.disk_control import (
+    DISK_CONTROL_FILE,
+    ERROR_COUNT_SLOT,
+    ERRORS_LEFT_SLOT,
+    FAILING_CALL_SLOT,
+    FAILING_SYNC,
+    FAILING_WRITE,
+    GLOB_SLOT,
+    LAST_ERROR_TIME_SLOT,
+    STALE_CACHE_SLOT,
+)
 from weaklink.harness.drivers.live.processes.shared_int_array import SLOT, read_slots, write_slots
 
-FAILING_CALL_SLOT = 6  # A value of FAILING_CALLS, or 0.
-ERRORS_LEFT_SLOT = 7
-ERROR_COUNT_SLOT = 8
-LAST_ERROR_TIME_SLOT = 9  # When the node last received an error, on the monotonic clock, or 0.
-STALE_CACHE_SLOT = 10  # Whether reads can return data that a sync has failed to write.
-GLOB_SLOT = 11  # The start of a string that ends with a zero byte.
-FAILING_CALLS = {"write": 1, "sync": 2}
+FAILING_CALLS = {"write": FAILING_WRITE, "sync": FAILING_SYNC}
 UNLIMITED = (1 << 63) - 1
 
 
@@ -40,7 +43,8 @@ def stop_errors(node_dir: str) -> int:
 
 def reset_errors(node_dir: str) -> None:
     """Clear what an earlier run has left in the control file."""
-    write_slots(_get_control_path(node_dir), [(FAILING_CALL_SLOT, 0), (LAST_ERROR_TIME_SLOT, 0)])
+    slots = (FAILING_CALL_SLOT, LAST_ERROR_TIME_SLOT, STALE_CACHE_SLOT)
+    write_slots(_get_control_path(node_dir), [(slot, 0) for slot in slots])
 
 
 def forget_last_error(node_dir: str) -> None:
@@ -55,7 +59,7 @@ def measure_time_since_error(node_dir: str) -> Nanos | None:
 
 
 def has_stale_cache(node_dir: str) -> bool:
-    """Return whether a sync has failed since the file system was mounted."""
+    """Return whether a sync has failed since the last power failure."""
     return bool(_read_slot(node_dir, STALE_CACHE_SLOT))
 
 

@@ -19,6 +19,7 @@ from weaklink.harness.drivers.live.disks.sparse_files import (
     CHUNK_BYTES,
     copy_file,
     iter_data_ranges,
+    make_writable,
 )
 
 SECTOR_BYTES = 512  # The unit that a disk writes atomically.
@@ -139,6 +140,8 @@ def _copy_entry(source: Path, target: Path, copies: dict[int, Path]) -> None:
         shutil.copystat(source, target)
     else:
         shutil.copy2(source, target, follow_symlinks=False)
+    if status.st_uid != os.geteuid():  # The node has dropped its privileges.
+        os.lchown(target, status.st_uid, status.st_gid)
     copies.setdefault(status.st_ino, target)
 
 
@@ -176,7 +179,7 @@ def _tear_file(current: Path, synced: Path, fraction: float, *, keeps_order: boo
         return False
 
     boundary = boundaries[int(fraction * len(boundaries))]
-    with synced.open("r+b") as file:
+    with make_writable(synced), synced.open("r+b") as file:
         for offset, new, _ in _iter_changes(current, synced):
             if offset >= boundary:
                 break
@@ -233,7 +236,7 @@ def _skip_pages(current: Path, synced: Path, rng: Random) -> bool:
 
     *earlier, last = sorted(pages)
     kept = rng.sample(earlier, rng.randrange(len(earlier)))
-    with current.open("rb") as source, synced.open("r+b") as target:
+    with make_writable(synced), current.open("rb") as source, synced.open("r+b") as target:
         for page in (*kept, last):
             target.seek(page * PAGE_BYTES)
             target.write(os.pread(source.fileno(), PAGE_BYTES, page * PAGE_BYTES))
@@ -243,6 +246,15 @@ def _skip_pages(current: Path, synced: Path, rng: Random) -> bool:
 def have_same_contents(first: Path, second: Path) -> bool:
     """Return whether two regular files have the same bytes."""
     return first.stat().st_size == second.stat().st_size and not any(_iter_changes(first, second))
+
+
+def has_new_bytes(current: Path, synced: Path) -> bool:
+    """Return whether a file differs from its synced copy in more than its size."""
+    size = current.stat().st_size
+    return any(
+        offset < size and new[: size - offset] != old[: size - offset]
+        for offset, new, old in _iter_changes(current, synced)
+    )
 
 
 def _iter_changes(first: Path, second: Path) -> Iterator[tuple[int, bytes, bytes]]:

@@ -6,7 +6,6 @@ Each start of a node loads this module, so it imports next to nothing.
 from __future__ import annotations
 
 import ctypes
-import errno
 import os
 import struct
 import sys
@@ -18,21 +17,55 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 MACHINE = os.uname().machine
-# For each architecture:
-# - its AUDIT_ARCH value;
-# - the number of the seccomp system call;
-# - the calls that sync one file (fsync, fdatasync);
-# - the calls that may sync several (msync, sync, syncfs);
-# - openat and open;
-# - io_uring_setup and openat2. They could bypass the tracker, so they fail with ENOSYS, and
-#   programs fall back as they do on older kernels.
-SYSCALLS_BY_ARCH = {
-    "x86_64": (0xC000003E, 317, (74, 75), (26, 162, 306), (257, 2), (425, 437)),
-    "aarch64": (0xC00000B7, 277, (82, 83), (227, 81, 267), (56,), (425, 437)),
+ARCHITECTURES = ("x86_64", "aarch64")
+AUDIT_ARCH_VALUES = (0xC000003E, 0xC00000B7)
+# The numbers of system calls on these architectures.
+_NUMBERS = {
+    "copy_file_range": (326, 285),
+    "fallocate": (285, 47),
+    "fdatasync": (75, 83),
+    "fsync": (74, 82),
+    "ftruncate": (77, 46),
+    "io_submit": (209, 2),
+    "io_uring_setup": (425, 425),
+    "mmap": (9, 222),
+    "msync": (26, 227),
+    "open": (2, None),
+    "openat": (257, 56),
+    "pwrite64": (18, 68),
+    "pwritev": (296, 70),
+    "pwritev2": (328, 287),
+    "seccomp": (317, 277),
+    "sendfile": (40, 71),
+    "splice": (275, 76),
+    "sync": (162, 81),
+    "syncfs": (306, 267),
+    "write": (1, 64),
+    "writev": (20, 66),
 }
+CALL_NUMBERS = {
+    name: number
+    for name, numbers in _NUMBERS.items()
+    for architecture, number in zip(ARCHITECTURES, numbers, strict=True)
+    if architecture == MACHINE and number is not None
+}
+CALL_NAMES = {number: name for name, number in CALL_NUMBERS.items()}
+FILE_SYNCS = ("fsync", "fdatasync")
+FILE_SYSTEM_SYNCS = ("sync", "syncfs")
+# For each call that writes to a file, the position of its descriptor among the arguments.
+WRITTEN_FD_INDEX = {
+    "write": 0,
+    "writev": 0,
+    "pwrite64": 0,
+    "pwritev": 0,
+    "pwritev2": 0,
+    "sendfile": 0,
+    "splice": 2,
+    "copy_file_range": 2,
+}
+OPEN_FLAGS_INDEX = {"open": 1, "openat": 2}
 SECCOMP_RET_ALLOW = 0x7FFF0000
 SECCOMP_RET_USER_NOTIF = 0x7FC00000
-SECCOMP_RET_ENOSYS = 0x00050000 | errno.ENOSYS
 # Classic BPF opcodes.
 BPF_LOAD = 0x20
 BPF_JEQ = 0x15
@@ -47,20 +80,9 @@ FLAG_WAIT_KILLABLE_RECV = 1 << 5
 BpfInstruction = tuple[int, int, int, int]  # Opcode, jump if true, jump if false, operand.
 
 
-def get_flags_index(syscall: int) -> int:
-    """Return the position of the flags among the arguments of `open` or `openat`."""
-    return 1 if syscall == 2 else 2  # `open` (number 2) has no directory argument.
-
-
-def list_file_system_syncs() -> list[int]:
-    """Return the numbers of the system calls `sync` and `syncfs`."""
-    _, *numbers = SYSCALLS_BY_ARCH[MACHINE][3]
-    return numbers
-
-
 def unavailable_reason() -> str:
     """Return why seccomp cannot intercept syncs on this machine, or "" if it can."""
-    if sys.platform != "linux" or MACHINE not in SYSCALLS_BY_ARCH:
+    if sys.platform != "linux" or MACHINE not in ARCHITECTURES:
         return f"seccomp is not supported on {os.uname().sysname}, {MACHINE}"
     try:
         _call_seccomp(2, 0, ctypes.byref(ctypes.c_uint32(SECCOMP_RET_USER_NOTIF)))
@@ -85,14 +107,14 @@ def explain_unholdable() -> str:
 
 
 def _call_seccomp(*args: object) -> int:
-    return libc.call_libc("syscall", SYSCALLS_BY_ARCH[MACHINE][1], *args)
+    return libc.call_libc("syscall", CALL_NUMBERS["seccomp"], *args)
 
 
 def notify_on(syscalls: Iterable[int]) -> list[BpfInstruction]:
     """Return the start of a filter that reports these system calls, for `install_filter`."""
     program = [
         (BPF_LOAD, 0, 0, 4),
-        (BPF_JEQ, 1, 0, SYSCALLS_BY_ARCH[MACHINE][0]),
+        (BPF_JEQ, 1, 0, AUDIT_ARCH_VALUES[ARCHITECTURES.index(MACHINE)]),
         (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
         (BPF_LOAD, 0, 0, 0),
     ]
@@ -101,27 +123,17 @@ def notify_on(syscalls: Iterable[int]) -> list[BpfInstruction]:
     return program
 
 
-def reject_calls(syscalls: Iterable[int]) -> list[BpfInstruction]:
-    """Return the part of a filter that fails these system calls with ENOSYS."""
-    program = []
-    for syscall in syscalls:
-        program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_ENOSYS)]
-    return program
-
-
-def notify_on_opens(flags: int) -> list[BpfInstruction]:
-    """Return the part of a filter that reports the opening of a file with any of these flags."""
-    program = []
-    for syscall in SYSCALLS_BY_ARCH[MACHINE][4]:
-        flags_offset = 16 + 8 * get_flags_index(syscall)  # The 8-byte arguments start at 16.
-        program += [
-            (BPF_JEQ, 0, 4, syscall),
-            (BPF_LOAD, 0, 0, flags_offset),
-            (BPF_JSET, 0, 1, flags),
-            (BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF),
-            (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
-        ]
-    return program
+def notify_on_flags(name: str, index: int, flags: int) -> list[BpfInstruction]:
+    """Return the part of a filter that reports a call if an argument has any of these flags."""
+    if name not in CALL_NUMBERS:
+        return []
+    return [
+        (BPF_JEQ, 0, 4, CALL_NUMBERS[name]),
+        (BPF_LOAD, 0, 0, 16 + 8 * index),  # The 8-byte arguments start at 16.
+        (BPF_JSET, 0, 1, flags),
+        (BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF),
+        (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
+    ]
 
 
 def install_filter(program: list[BpfInstruction]) -> int:

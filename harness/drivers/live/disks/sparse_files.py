@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 CHUNK_BYTES = 1 << 20
@@ -41,3 +43,17 @@ def copy_file(source: str | Path, target: str | Path) -> None:
     """Copy a file's contents, and keep its holes."""
     with open(source, "rb", buffering=0) as original, open(target, "wb", buffering=0) as copy:
         copy_contents(original.fileno(), copy.fileno())
+
+
+@contextmanager
+def make_writable(path: Path) -> Iterator[None]:
+    """Let a file's owner write to it for a while, even if the program has made it read-only."""
+    mode = path.stat().st_mode
+    if mode & stat.S_IWUSR:
+        yield
+        return
+    path.chmod(mode | stat.S_IWUSR)
+    try:
+        yield
+    finally:
+        path.chmod(mode)

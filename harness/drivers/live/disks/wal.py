@@ -32,6 +32,15 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.drivers.live.disks.disk_control import (
+    DELAY_SLOT,
+    DELAYED_SYNCS_SLOT,
+    DISK_CONTROL_FILE,
+    FULL_SLOT,
+    INODE_SLOT,
+    REJECTED_WRITES_SLOT,
+    SYNCED_SIZE_SLOT,
+)
 from weaklink.harness.drivers.live.processes.shared_int_array import (
     map_slots,
     read_slots,
@@ -42,15 +51,7 @@ from weaklink.harness.interfaces.state_machine import WalRecord
 RECORD_HEADER = struct.Struct(">II")
 SYNC_CHUNK_BYTES = 1 << 20  # A large file is synced in chunks of this size.
 
-DISK_CONTROL_FILE = "disk"  # In the node's directory.
-# Slot indices in the control file.
-DELAY_SLOT = 0
-FULL_SLOT = 1
-INODE_SLOT = 2
-SYNCED_SIZE_SLOT = 3
-DELAYED_SYNCS_SLOT = 4
-REJECTED_WRITES_SLOT = 5
-SLOT_COUNT = 6
+SLOT_COUNT = REJECTED_WRITES_SLOT + 1  # Those of the control file that a state machine uses.
 DISK_FULL_EXIT_CODE = errno.ENOSPC  # A node exits with this code when its disk is full.
 
 

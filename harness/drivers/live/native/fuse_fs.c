@@ -10,10 +10,15 @@
  * et al., 2023) uses the same model. With LOG_DIR, directory operations and syncs are also logged,
  * so that a power failure can undo the unsynced ones (see disks/directory_log.py).
  *
- * CONTROL_FILE is the node's disk control file (see disks/wal.py and disks/io_errors.py). It sets
+ * CONTROL_FILE is the node's disk control file (see disks/disk_control.py). It sets
  * the delay of each sync, whether the disk is full, and which calls fail with EIO. It receives the
- * counts of the affected calls.
+ * counts of the affected calls. Calls that Linux supports and this does not are named on standard
+ * error (see disks/disk_log.py).
+ *
  * Modifications are serialized by one lock, which is not held during the delay of a slow sync.
+ * However, Linux locks a file while FUSE syncs it, so no write could overlap that delay. The node's
+ * tracker therefore delays the syncs that it intercepts, and only announces their beginning and
+ * their end here (see disks/fuse_syncs.py).
  */
 #define FUSE_USE_VERSION 31
 #define _GNU_SOURCE
@@ -23,17 +28,21 @@
 #include <fnmatch.h>
 #include <ftw.h>
 #include <fuse.h>
+#include <fuse_lowlevel.h>
 #include <limits.h>
+#include <linux/fuse.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <sys/types.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -44,7 +53,7 @@ enum {
     DELAY_SLOT, FULL_SLOT, INODE_SLOT, SYNCED_SIZE_SLOT,
     DELAYED_SYNCS_SLOT, REJECTED_WRITES_SLOT,
     FAILING_CALL_SLOT, ERRORS_LEFT_SLOT, ERROR_COUNT_SLOT, LAST_ERROR_TIME_SLOT, STALE_CACHE_SLOT,
-    GLOB_SLOT, SLOT_COUNT = GLOB_SLOT + PATH_MAX / sizeof(int64_t)
+    BLIND_SLOT, GLOB_SLOT, SLOT_COUNT = GLOB_SLOT + PATH_MAX / sizeof(int64_t)
 };
 enum { FAILING_WRITE = 1, FAILING_SYNC = 2 }; /* The values of FAILING_CALL_SLOT. */
 static volatile int64_t *control;
@@ -66,20 +75,48 @@ enum { MAX_RANGES = 32 };
 struct byte_range {
     off_t start, end;
 };
+struct changes {
+    int exist; /* Whether the size or the contents have changed. */
+    int range_count;
+    struct byte_range ranges[MAX_RANGES];
+};
+/* A sync of one file that the tracker has announced. */
+struct begun_sync {
+    pid_t thread;
+    int has_ended; /* The thread's next sync of the file completes this one. */
+    int copy_fd;   /* The file's size and covered ranges, as they were at the beginning. */
+    struct changes covered, later;
+    struct begun_sync *older;
+};
 struct dirty_file {
     dev_t dev;
     ino_t ino;
     struct dirty_file *next;
-    int is_changed;      /* Whether its size or contents have changed since its last sync. */
+    struct changes unsynced;
     uint32_t last_error; /* The value of `failed_syncs` after its last failed sync. */
-    int range_count;
-    struct byte_range ranges[MAX_RANGES];
+    struct begun_sync *begun_syncs;
 };
 static struct dirty_file *dirty_files;
 
 /* As on Linux since 4.13, a failed sync is reported once to each descriptor that was open then. */
 enum { MAX_FDS = 1 << 20, PAGE_BYTES = 4096 };
 static uint32_t failed_syncs, failed_syncs_seen_by_fd[MAX_FDS];
+
+/* A file of O_TMPFILE has a hidden name until the descriptor that created it is closed. */
+#define UNNAMED_PREFIX ".fuse_hidden_unnamed"
+static char is_unnamed_fd[MAX_FDS];
+
+/* The tracker's announcements. Their argument is the syncing thread. On a directory, they stand for
+ * sync() or syncfs(), which Linux does not pass to FUSE. */
+enum { BEGIN_SYNC = _IOW('W', 1, pid_t), END_SYNC = _IOW('W', 2, pid_t) };
+enum { WEAKLINK_THREAD = 0 }; /* Weaklink's own END_SYNC needs no beginning, and never fails. */
+
+static int refuse(const char *call, int error) {
+    static const char *latest;
+    if (call != latest) fprintf(stderr, "refused: %s\n", call);
+    latest = call;
+    return -error;
+}
 
 #define DECLARE_PATH(dir, path, out) \
     char out[PATH_MAX]; \
@@ -108,6 +145,33 @@ static struct dirty_file *get_dirty_file(int fd) {
     return dirty_files = file;
 }
 
+/* Remove a thread's sync from those that have begun, and return it, or NULL if it has none. */
+static struct begun_sync *take_begun_sync(struct dirty_file *file, pid_t thread) {
+    for (struct begun_sync **link = &file->begun_syncs; *link; link = &(*link)->older)
+        if ((*link)->thread == thread) {
+            struct begun_sync *sync = *link;
+            *link = sync->older;
+            return sync;
+        }
+    return NULL;
+}
+
+static struct begun_sync *find_begun_sync(const struct dirty_file *file, pid_t thread) {
+    struct begun_sync *sync = file->begun_syncs;
+    while (sync && sync->thread != thread) sync = sync->older;
+    return sync;
+}
+
+static void drop_copy(struct begun_sync *sync) {
+    if (sync->covered.exist) close(sync->copy_fd);
+    sync->covered.exist = 0;
+}
+
+static void free_begun_sync(struct begun_sync *sync) {
+    if (sync) drop_copy(sync);
+    free(sync);
+}
+
 /* Drop the entry of a file that is about to be deleted, since its inode number may be reused. */
 static void drop_dirty_file(const char *path) {
     struct stat st;
@@ -116,6 +180,8 @@ static void drop_dirty_file(const char *path) {
         if ((*file)->dev == st.st_dev && (*file)->ino == st.st_ino) {
             struct dirty_file *removed = *file;
             *file = removed->next;
+            while (removed->begun_syncs)
+                free_begun_sync(take_begun_sync(removed, removed->begun_syncs->thread));
             free(removed);
             return;
         }
@@ -126,24 +192,31 @@ static off_t measure_gap(struct byte_range first, struct byte_range second) {
     return first.start < second.start ? second.start - first.end : first.start - second.end;
 }
 
-static int mark_dirty(int fd, off_t start, off_t end) {
-    struct dirty_file *file = get_dirty_file(fd);
-    if (file == NULL) return -ENOMEM;
-    file->is_changed = 1;
-    if (end <= start) return 0;
+static void add_change(struct changes *changes, off_t start, off_t end) {
+    changes->exist = 1;
+    if (end <= start) return;
     /* Linux writes whole pages, including the bytes that an earlier sync failed to write. */
     start -= start % PAGE_BYTES;
     end += (PAGE_BYTES - end % PAGE_BYTES) % PAGE_BYTES;
-    struct byte_range added = {start, end}, *nearest = NULL;
-    for (int i = 0; i < file->range_count; i++)
-        if (nearest == NULL || measure_gap(file->ranges[i], added) < measure_gap(*nearest, added))
-            nearest = &file->ranges[i];
-    if (nearest == NULL || (measure_gap(*nearest, added) > 0 && file->range_count < MAX_RANGES)) {
-        file->ranges[file->range_count++] = added;
+    struct byte_range added = {start, end}, *ranges = changes->ranges, *nearest = NULL;
+    for (int i = 0; i < changes->range_count; i++)
+        if (nearest == NULL || measure_gap(ranges[i], added) < measure_gap(*nearest, added))
+            nearest = &ranges[i];
+    int has_room = changes->range_count < MAX_RANGES;
+    if (nearest == NULL || (measure_gap(*nearest, added) > 0 && has_room)) {
+        ranges[changes->range_count++] = added;
     } else {
         if (start < nearest->start) nearest->start = start;
         if (end > nearest->end) nearest->end = end;
     }
+}
+
+static int mark_dirty(int fd, off_t start, off_t end) {
+    struct dirty_file *file = get_dirty_file(fd);
+    if (file == NULL) return -ENOMEM;
+    add_change(&file->unsynced, start, end);
+    for (struct begun_sync *sync = file->begun_syncs; sync; sync = sync->older)
+        add_change(&sync->later, start, end);
     return 0;
 }
 
@@ -242,38 +315,102 @@ static int report_io_error(void) {
     return -EIO;
 }
 
-/* Copy a file's size and dirty ranges to the synced directory. No real fsync is needed, because
- * the machine itself does not lose power. */
-static int write_back(const char *path, int fd, struct dirty_file *file) {
-    DECLARE_PATH(synced_dir, path, synced_path);
+/* Copy a file's size and changed ranges into another file. */
+static int copy_changes(int source_fd, int target_fd, const struct changes *changes) {
     struct stat st;
-    if (fstat(fd, &st) == -1) return -EIO;
-    int synced_fd = open(synced_path, O_WRONLY | O_CREAT, st.st_mode & 07777);
-    if (synced_fd == -1) return -errno;
-    int error = ftruncate(synced_fd, st.st_size) == -1 ? -errno : 0;
-    for (int i = 0; !error && i < file->range_count; i++)
-        error = copy_range(fd, synced_fd, file->ranges[i]);
-    if (!error) file->range_count = file->is_changed = 0;
-    close(synced_fd);
+    if (fstat(source_fd, &st) == -1 || ftruncate(target_fd, st.st_size) == -1) return -errno;
+    int error = 0;
+    for (int i = 0; !error && i < changes->range_count; i++)
+        error = copy_range(source_fd, target_fd, changes->ranges[i]);
     return error;
 }
 
-/* Write a file back, unless a fault makes that fail. Linux then marks the pages as clean, so reads
- * return their data, but no later sync writes it (Rebello et al., ATC 2020). */
-static int sync_file(const char *path, int fd, struct dirty_file *file) {
-    if (!file->is_changed) return 0;
-    if (!file->range_count || !should_fail(FAILING_SYNC, path)) return write_back(path, fd, file);
-    file->range_count = file->is_changed = 0;
-    file->last_error = ++failed_syncs;
-    control[STALE_CACHE_SLOT] = 1;
-    return report_io_error();
+/* Open a file for writing, even if the program has made it read-only since it opened it. */
+static int open_as_owner(const char *path) {
+    struct stat st;
+    int fd = open(path, O_WRONLY | O_CREAT, 0644);
+    if (fd != -1 || errno != EACCES || stat(path, &st) == -1) return fd;
+    chmod(path, st.st_mode | S_IWUSR);
+    fd = open(path, O_WRONLY);
+    chmod(path, st.st_mode);
+    return fd;
+}
+
+/* Copy changes to the synced directory. No real fsync is needed, because the machine itself does
+ * not lose power. The syncs from `older` on began earlier, and must not undo this. */
+static int write_back(const char *path, int source_fd, const struct changes *changes,
+                      struct begun_sync *older) {
+    DECLARE_PATH(synced_dir, path, synced_path);
+    int synced_fd = open_as_owner(synced_path);
+    if (synced_fd == -1) return -errno;
+    int error = copy_changes(source_fd, synced_fd, changes);
+    close(synced_fd);
+    for (; older && !error; older = older->older) drop_copy(older);
+    return error;
+}
+
+/* Write changes back, unless a fault makes that fail. Linux then marks the pages as clean, so reads
+ * return their data, but no later sync writes it (Rebello et al., ATC 2020). Either way, only the
+ * `later` changes remain unsynced. */
+static int sync_changes(const char *path, struct dirty_file *file, const struct begun_sync *sync,
+                        int may_fail) {
+    if (!sync->covered.exist) return 0;
+    if (may_fail && sync->covered.range_count && should_fail(FAILING_SYNC, path)) {
+        file->unsynced = sync->later;
+        file->last_error = ++failed_syncs;
+        control[STALE_CACHE_SLOT] = 1;
+        return report_io_error();
+    }
+    int error = write_back(path, sync->copy_fd, &sync->covered, sync->older);
+    if (!error) file->unsynced = sync->later;
+    return error;
+}
+
+/* Sync what a file holds now. */
+static int sync_file(const char *path, int fd, struct dirty_file *file, int may_fail) {
+    struct begun_sync sync = {.copy_fd = fd, .covered = file->unsynced, .older = file->begun_syncs};
+    return sync_changes(path, file, &sync, may_fail);
+}
+
+/* Remember what a file holds now, because that is all that the thread's sync covers. */
+static int begin_sync(int fd, struct dirty_file *file, pid_t thread) {
+    free_begun_sync(take_begun_sync(file, thread));
+    struct begun_sync *sync = malloc(sizeof *sync);
+    if (sync == NULL) return -ENOMEM;
+    *sync = (struct begun_sync){.thread = thread, .covered = file->unsynced};
+    if (sync->covered.exist) {
+        sync->copy_fd = memfd_create("sync", 0);
+        int error = sync->copy_fd == -1 ? -errno : copy_changes(fd, sync->copy_fd, &sync->covered);
+        if (error) {
+            free_begun_sync(sync);
+            return error;
+        }
+    }
+    sync->older = file->begun_syncs;
+    file->begun_syncs = sync;
+    return 0;
+}
+
+static int complete_begun_sync(const char *path, struct dirty_file *file, pid_t thread) {
+    struct begun_sync *sync = take_begun_sync(file, thread);
+    int error = sync ? sync_changes(path, file, sync, 1) : 0;
+    free_begun_sync(sync);
+    return error;
+}
+
+/* Return whether the tracker has already delayed the caller's sync of a file. */
+static int has_ended_sync(int fd) {
+    struct dirty_file *file = get_dirty_file(fd);
+    struct begun_sync *sync = file ? find_begun_sync(file, fuse_get_context()->pid) : NULL;
+    return sync && sync->has_ended;
 }
 
 static int sync_open_file(const char *path, int fd) {
     if (path == NULL) return 0; /* Both the file and its directory have been deleted. */
     struct dirty_file *file = get_dirty_file(fd);
     if (file == NULL) return -ENOMEM;
-    int error = sync_file(path, fd, file);
+    int error = has_ended_sync(fd) ? complete_begun_sync(path, file, fuse_get_context()->pid)
+                                   : sync_file(path, fd, file, 1);
     if (file->last_error > failed_syncs_seen_by_fd[fd]) {
         failed_syncs_seen_by_fd[fd] = failed_syncs;
         return report_io_error();
@@ -314,8 +451,6 @@ static int log_path(const char *kind, const char *path, const char *new_path) {
     return log_record(kind, &st, NULL, new_path, 0);
 }
 
-static int log_creation(const char *path) { return log_path("create", path, path); }
-
 /* Keep what is about to lose its name in the synced directory, so that it can be restored. */
 static int preserve(const char *synced_path, const struct stat *st) {
     char kept_path[PATH_MAX];
@@ -335,6 +470,19 @@ static int is_hidden_name(const char *name) {
 }
 
 static int is_hidden(const char *path) { return is_hidden_name(get_file_name(path)); }
+
+static int log_creation(const char *path) {
+    return is_hidden(path) ? 0 : log_path("create", path, path);
+}
+
+/* Give a new entry to its creator, who may have dropped the privileges that this process has. */
+static int give_to_caller(const char *work_path, const char *synced_path) {
+    const struct fuse_context *caller = fuse_get_context();
+    if (caller->uid == geteuid()) return 0;
+    APPLY_TO_BOTH(lchown(work_path, caller->uid, caller->gid),
+                  lchown(synced_path, caller->uid, caller->gid));
+    return 0;
+}
 
 /* Delete a file or an empty directory from the synced directory, if it is there. */
 static int delete_synced(const char *path) {
@@ -395,6 +543,21 @@ static int rename_synced(const char *from, const char *to) {
     return rename(synced_from, synced_to) == -1 ? -errno : 0;
 }
 
+static int exchange_synced(const char *first, const char *second) {
+    DECLARE_PATH(synced_dir, first, synced_first);
+    DECLARE_PATH(synced_dir, second, synced_second);
+    struct stat st, other;
+    /* A socket or a FIFO is only in the other directory. */
+    int has_first = lstat(synced_first, &st) == 0, has_second = lstat(synced_second, &other) == 0;
+    if (!has_first) return rename_synced(second, first);
+    if (!has_second) return rename_synced(first, second);
+    if (S_ISDIR(other.st_mode)) st.st_mode = other.st_mode; /* The record says whether either is. */
+    int error = log_record("exchange", &st, first, second, other.st_ino);
+    if (error) return error;
+    error = renameat2(AT_FDCWD, synced_first, AT_FDCWD, synced_second, RENAME_EXCHANGE);
+    return error ? -errno : 0;
+}
+
 static int fs_getattr(const char *path, struct stat *st, struct fuse_file_info *info) {
     if (info) return fstat(info->fh, st) == -1 ? -errno : 0;
     DECLARE_PATH(work_dir, path, work_path);
@@ -406,8 +569,10 @@ static int fs_readdir(const char *path, void *buf, fuse_fill_dir_t fill, off_t o
     DECLARE_PATH(work_dir, path, work_path);
     DIR *dir = opendir(work_path);
     if (dir == NULL) return -errno;
-    for (struct dirent *entry; (entry = readdir(dir));)
-        if (!is_hidden_name(entry->d_name)) fill(buf, entry->d_name, NULL, 0, 0);
+    for (struct dirent *entry; (entry = readdir(dir));) {
+        struct stat st = {.st_mode = DTTOIF(entry->d_type)};
+        if (!is_hidden_name(entry->d_name)) fill(buf, entry->d_name, &st, 0, 0);
+    }
     closedir(dir);
     return 0;
 }
@@ -418,7 +583,7 @@ static int open_file(const char *path, struct fuse_file_info *info, mode_t mode,
     DECLARE_PATH(work_dir, path, work_path);
     DECLARE_PATH(synced_dir, path, synced_path);
     /* The kernel already handles O_APPEND. Even a write-only file must be readable for syncs. */
-    int flags = (info->flags & ~(O_APPEND | O_ACCMODE | O_DIRECT | O_TRUNC)) | O_RDWR;
+    int flags = (info->flags & ~(O_APPEND | O_ACCMODE | O_DIRECT | O_TRUNC | O_TMPFILE)) | O_RDWR;
     int fd = open(work_path, flags | (create ? O_CREAT : 0), mode);
     if (fd == -1 && (errno == EACCES || errno == EROFS) && !create)
         fd = open(work_path, info->flags & ~(O_APPEND | O_DIRECT));
@@ -429,6 +594,7 @@ static int open_file(const char *path, struct fuse_file_info *info, mode_t mode,
     }
     info->fh = fd;
     failed_syncs_seen_by_fd[fd] = failed_syncs;
+    is_unnamed_fd[fd] = create && strstr(path, UNNAMED_PREFIX);
     if (info->flags & O_TRUNC) {
         int error = truncate_file(fd, 0);
         if (error) return error;
@@ -437,7 +603,8 @@ static int open_file(const char *path, struct fuse_file_info *info, mode_t mode,
     int synced_fd = open(synced_path, O_WRONLY | O_CREAT | O_EXCL, mode);
     if (synced_fd == -1) return errno == EEXIST ? 0 : -errno;
     close(synced_fd);
-    return log_creation(path);
+    int error = give_to_caller(work_path, synced_path);
+    return error ? error : log_creation(path);
 }
 
 static int fs_open(const char *path, struct fuse_file_info *info) {
@@ -489,7 +656,10 @@ static int fs_fallocate(const char *path, int mode, off_t offset, off_t size,
 }
 
 static int fs_fsync(const char *path, int datasync, struct fuse_file_info *info) {
-    int delay_error = delay_sync();
+    pthread_mutex_lock(&fs_mutex);
+    int was_delayed = has_ended_sync(info->fh);
+    pthread_mutex_unlock(&fs_mutex);
+    int delay_error = was_delayed ? 0 : delay_sync();
     if (delay_error) return delay_error;
     LOCK_UNTIL_RETURN;
     return sync_open_file(path, info->fh);
@@ -500,37 +670,61 @@ static int fs_fsyncdir(const char *path, int datasync, struct fuse_file_info *in
     return log_path("sync", path, NULL);
 }
 
-/* The argument and the result of `sync_tree_entry`, which nftw cannot pass. */
-static int is_sync_by_node, sync_tree_error;
+/* The arguments and the result of `sync_tree_entry`, which nftw cannot pass. */
+static int tree_command, tree_error;
+static pid_t tree_thread;
 
 static int sync_tree_entry(const char *work_path, const struct stat *st, int type, struct FTW *at) {
     struct dirty_file *file = type == FTW_F ? find_dirty_file(st) : NULL;
-    if (file == NULL || !file->is_changed) return 0;
+    if (file == NULL) return 0;
     const char *path = work_path + strlen(work_dir);
-    int fd = open(work_path, O_RDONLY);
-    if (fd == -1) return 0;
-    int error = is_sync_by_node ? sync_file(path, fd, file) : write_back(path, fd, file);
-    if (error) sync_tree_error = error;
-    close(fd);
+    int error = 0;
+    if (tree_command == END_SYNC && tree_thread != WEAKLINK_THREAD) {
+        error = complete_begun_sync(path, file, tree_thread);
+    } else if (file->unsynced.exist) {
+        int fd = open(work_path, O_RDONLY);
+        if (fd == -1) return 0;
+        error = tree_command == BEGIN_SYNC ? begin_sync(fd, file, tree_thread)
+                                           : sync_file(path, fd, file, 0);
+        close(fd);
+    }
+    if (error) tree_error = error;
     return 0;
 }
 
-/* Linux does not pass sync() and syncfs() to FUSE, so setting an attribute stands for them. Faults
- * apply only if its value says that the node made the call; see seccomp.py. */
+static int sync_tree(int command, pid_t thread) {
+    tree_command = command;
+    tree_thread = thread;
+    tree_error = 0;
+    if (nftw(work_dir, sync_tree_entry, 16, FTW_PHYS) == -1) return -errno;
+    int log_error = command == END_SYNC ? log_path("sync-all", "/", NULL) : 0;
+    return tree_error ? tree_error : log_error;
+}
+
+static int fs_ioctl(const char *path, int command, void *arg, struct fuse_file_info *info,
+                    unsigned int flags, void *data) {
+    if (command != BEGIN_SYNC && command != END_SYNC) return -ENOTTY;
+    pid_t thread = *(pid_t *)data;
+    LOCK_UNTIL_RETURN;
+    if (flags & FUSE_IOCTL_DIR) return sync_tree(command, thread);
+    struct dirty_file *file = get_dirty_file(info->fh);
+    if (file == NULL) return -ENOMEM;
+    if (command == BEGIN_SYNC) return begin_sync(info->fh, file, thread);
+    struct begun_sync *sync = find_begun_sync(file, thread);
+    if (sync) sync->has_ended = 1;
+    return 0;
+}
+
 static int fs_setxattr(const char *path, const char *name, const char *value, size_t size,
                        int flags) {
-    if (strcmp(name, "user.weaklink.sync") != 0) return -ENOTSUP;
-    int is_by_node = size > 0 && value[0] == '1', delay_error = is_by_node ? delay_sync() : 0;
-    if (delay_error) return delay_error;
-    LOCK_UNTIL_RETURN;
-    is_sync_by_node = is_by_node;
-    sync_tree_error = 0;
-    if (nftw(work_dir, sync_tree_entry, 16, FTW_PHYS) == -1) return -errno;
-    int log_error = log_path("sync-all", "/", NULL);
-    return sync_tree_error ? sync_tree_error : log_error;
+    return refuse("setxattr", ENOTSUP);
 }
 
 static int fs_release(const char *path, struct fuse_file_info *info) {
+    if (is_unnamed_fd[info->fh] && path) {
+        LOCK_UNTIL_RETURN;
+        delete_file(path);
+    }
     close(info->fh);
     return 0;
 }
@@ -545,15 +739,17 @@ static int fs_mkdir(const char *path, mode_t mode) {
     DECLARE_PATH(work_dir, path, work_path);
     DECLARE_PATH(synced_dir, path, synced_path);
     APPLY_TO_BOTH(mkdir(work_path, mode), mkdir(synced_path, mode));
-    return log_creation(path);
+    int error = give_to_caller(work_path, synced_path);
+    return error ? error : log_creation(path);
 }
 
 /* Sockets and FIFOs hold no data. A power failure removes them, and programs recreate them. */
 static int fs_mknod(const char *path, mode_t mode, dev_t device) {
     LOCK_UNTIL_RETURN;
-    if (!S_ISSOCK(mode) && !S_ISFIFO(mode)) return -ENOSYS;
+    if (!S_ISSOCK(mode) && !S_ISFIFO(mode)) return refuse("mknod of a device", EPERM);
     DECLARE_PATH(work_dir, path, work_path);
-    return mknod(work_path, mode, device) == -1 ? -errno : 0;
+    DECLARE_PATH(synced_dir, path, synced_path);
+    return mknod(work_path, mode, device) == -1 ? -errno : give_to_caller(work_path, synced_path);
 }
 
 static int fs_rmdir(const char *path) {
@@ -565,15 +761,15 @@ static int fs_rmdir(const char *path) {
 
 static int fs_rename(const char *from, const char *to, unsigned int flags) {
     LOCK_UNTIL_RETURN;
-    if (flags & ~RENAME_NOREPLACE) return -EINVAL;
+    if (flags & RENAME_WHITEOUT) return refuse("renameat2 with RENAME_WHITEOUT", EINVAL);
     DECLARE_PATH(work_dir, from, work_from);
     DECLARE_PATH(work_dir, to, work_to);
-    if (!(flags & RENAME_NOREPLACE)) {
+    if (!flags) {
         drop_dirty_file(work_to);
         delete_hidden_files(to);
     }
     if (renameat2(AT_FDCWD, work_from, AT_FDCWD, work_to, flags) == -1) return -errno;
-    return rename_synced(from, to);
+    return flags & RENAME_EXCHANGE ? exchange_synced(from, to) : rename_synced(from, to);
 }
 
 static int fs_link(const char *from, const char *to) {
@@ -632,8 +828,50 @@ static const struct fuse_operations operations = {
     .fsync = fs_fsync, .fsyncdir = fs_fsyncdir, .release = fs_release, .unlink = fs_unlink,
     .mknod = fs_mknod, .mkdir = fs_mkdir, .rmdir = fs_rmdir, .rename = fs_rename, .link = fs_link,
     .symlink = fs_symlink, .readlink = fs_readlink, .chmod = fs_chmod, .chown = fs_chown,
-    .utimens = fs_utimens, .statfs = fs_statfs, .setxattr = fs_setxattr,
+    .utimens = fs_utimens, .statfs = fs_statfs, .setxattr = fs_setxattr, .ioctl = fs_ioctl,
 };
+
+#if FUSE_VERSION >= FUSE_MAKE_VERSION(3, 14)
+/* Read a request from the kernel. libfuse cannot serve O_TMPFILE, but that request differs from a
+ * creation only in its number and its name, so it becomes the creation of a hidden file. */
+static ssize_t read_request(int fd, void *buffer, size_t size, void *userdata) {
+    enum { TMPFILE_OPCODE = 51 }; /* The headers have it only from Linux 6.1. */
+    ssize_t length = read(fd, buffer, size);
+    struct fuse_in_header *header = buffer;
+    if (length < (ssize_t)sizeof *header || header->opcode != TMPFILE_OPCODE) return length;
+    char *name = (char *)(header + 1) + sizeof(struct fuse_create_in);
+    name += sprintf(name, UNNAMED_PREFIX "%d-%llu", getpid(), (unsigned long long)header->unique);
+    header->opcode = FUSE_CREATE;
+    return header->len = name + 1 - (char *)buffer;
+}
+
+static ssize_t write_reply(int fd, struct iovec *parts, int count, void *userdata) {
+    return writev(fd, parts, count);
+}
+
+static int support_unnamed_files(struct fuse_session *session) {
+    const struct fuse_custom_io io = {.read = read_request, .writev = write_reply};
+    return fuse_session_custom_io(session, &io, fuse_session_fd(session));
+}
+#else
+static int support_unnamed_files(struct fuse_session *session) { return 0; }
+#endif
+
+/* Serve the file system until it is unmounted, or a signal arrives. Return the exit code. */
+static int serve(char *program, const char *mount_point) {
+    /* Without `allow_other`, a node that drops root's privileges could not reach its files. */
+    char *options = geteuid() == 0 ? "default_permissions,auto_unmount,allow_other"
+                                   : "default_permissions,auto_unmount";
+    struct fuse_args arguments = FUSE_ARGS_INIT(3, ((char *[]){program, "-o", options, NULL}));
+    struct fuse *fuse = fuse_new(&arguments, &operations, sizeof operations, NULL);
+    if (fuse == NULL || fuse_mount(fuse, mount_point) != 0) return 1;
+    struct fuse_session *session = fuse_get_session(fuse);
+    int error = support_unnamed_files(session) || fuse_set_signal_handlers(session) ||
+                fuse_loop_mt(fuse, 0) < 0;
+    fuse_unmount(fuse);
+    fuse_destroy(fuse);
+    return error;
+}
 
 int main(int argc, char **argv) {
     if (argc != 5 && argc != 6) {
@@ -660,6 +898,10 @@ int main(int argc, char **argv) {
         }
     }
     umask(0);
-    char *fuse_argv[] = {argv[0], "-f", "-o", "default_permissions,auto_unmount", argv[3], NULL};
-    return fuse_main(5, fuse_argv, &operations, NULL);
+    const char *mount_point = realpath(argv[3], NULL);
+    if (mount_point == NULL || chdir("/") == -1) {
+        perror("fuse_fs");
+        return 2;
+    }
+    return serve(argv[0], mount_point);
 }

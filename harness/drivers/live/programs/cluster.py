@@ -481,11 +481,15 @@ class ExternalCluster(LiveCluster):
         return {**await super().collect_metrics(), **({"disk": backend} if backend else {})}
 
     def find_gaps(self) -> Sequence[Gap]:
-        """Return gaps for unobserved leaders, membership changes and unread replicas."""
+        """Return gaps for unobserved leaders, disks, membership changes and unread replicas.
+
+        Call `collect_notes` first.
+        """
         voters = [
             node for node in self._nodes if self.system.service_of(node).capabilities.has_terms
         ]
         gaps = [*self._adapter_failures.find_gaps(voters), *self.administrator.find_gaps()]
+        gaps += self.platform.disks.find_gaps()
         if self._has_lagging_replica():  # `convergence` reports it too, unless it is turned off.
             message = "the final reads were omitted, because a replica was still catching up"
             gaps.append(Gap(GapCode.CHECK_SKIPPED, message, "Increase `recovery_time`."))
@@ -507,6 +511,7 @@ class ExternalCluster(LiveCluster):
         notes = [*self._adapter_failures.notes(), *await super().collect_notes()]
         notes += self.platform.directories.notes
         notes += self.starter.restarter.notes()
+        await self.platform.disks.collect_records()
         notes += self.platform.disks.list_notes()
         notes += await describe_stored_state(
             self.system,

@@ -10,9 +10,10 @@ from weaklink.harness.base.file_names import DISK_DIRECTORIES
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.base.text import join_truncated, sanitize_line
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import CLOCK_CONTROL_FILE
-from weaklink.harness.drivers.live.disks import fuse, seccomp
-from weaklink.harness.drivers.live.disks.backends import FUSE_LOG_FILE, UNDONE_CHANGES_FILE
-from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
+from weaklink.harness.drivers.live.disks import fuse, syscalls
+from weaklink.harness.drivers.live.disks.backends import UNDONE_CHANGES_FILE
+from weaklink.harness.drivers.live.disks.disk_control import DISK_CONTROL_FILE
+from weaklink.harness.drivers.live.disks.disk_log import DISK_LOG_FILE
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.platforms import host_files
 from weaklink.harness.history.node_state import NodeId
@@ -23,11 +24,11 @@ _CACHES = ("__pycache__",)  # Python creates it when it imports one of the plan'
 _OTHER_ENTRIES = (
     *DISK_DIRECTORIES,
     *fuse.TEMPORARY_DIRECTORIES,
-    *seccomp.TEMPORARY_DIRECTORIES,
+    *syscalls.TEMPORARY_DIRECTORIES,
     ASSERTION_FILE_GLOB,
     CLOCK_CONTROL_FILE,
     DISK_CONTROL_FILE,
-    FUSE_LOG_FILE,
+    DISK_LOG_FILE,
     UNDONE_CHANGES_FILE,
     *_CACHES,
     "backup",

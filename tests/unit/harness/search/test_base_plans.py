@@ -183,16 +183,17 @@ def test_program_without_faults_is_a_base_plan() -> None:
 
 
 def test_fault_that_the_machine_lacks_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    missing: dict[str, str] = {}
     monkeypatch.setattr(host_probes, "_explain_missing_fuse", lambda: "no FUSE")
-    monkeypatch.setattr(host_probes, "_explain_missing", lambda probe: "")
-    plan = exclude_unavailable_faults(
-        make_plan(fuzz={"tolerated_faults": ["slow-disk", "torn-write"]})
-    )
-    faults = list_searched_faults(ResolvedPlan(plan))
-    assert "torn-write" in faults and "slow-disk" not in faults
+    monkeypatch.setattr(host_probes, "_explain_missing", lambda probe: missing.get(probe, ""))
+    base = make_plan(fuzz={"tolerated_faults": ["slow-disk"]})
+    assert "slow-disk" in list_searched_faults(ResolvedPlan(exclude_unavailable_faults(base)))
 
+    missing["seccomp"] = "no seccomp"
+    plan = exclude_unavailable_faults(base)
+    assert "slow-disk" not in list_searched_faults(ResolvedPlan(plan))
     text = "\n".join(describe_search_space([plan]))
-    assert "no slow-disk faults are generated: This machine cannot inject them (no FUSE)" in text
+    assert "faults are generated: This machine cannot inject them (no seccomp)" in text
     assert "not supported by the adapter or plan: membership, replace" in text
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from weaklink.harness.build.build import load_plan
+from weaklink.harness.machine.doctor import host_probes
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
@@ -21,6 +22,11 @@ POWER_FAILURE = {
     "driver": "live",
     "nemesis": [{"fault": "lose-unsynced"}],
 }
+
+
+@pytest.fixture(autouse=True)
+def machine_with_fuse(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host_probes, "has_fuse", lambda in_guest: True)
 
 
 def list_choices(**changes: Any) -> set[bool]:
@@ -40,11 +46,16 @@ def test_some_runs_of_a_system_that_syncs_directories_are_strict() -> None:
         {"nemesis": [{"fault": "kill"}]},
         {"driver_options": {"strict_directories": False}},
         {"driver_options": {"disk_backend": "syscalls"}},
-        {"fuzz": {"excluded_faults": {"slow-disk": "This machine has no FUSE."}}},
+        {"fuzz": {"excluded_faults": {"slow-disk": "The hosts have no FUSE."}}},
     ],
 )
 def test_other_runs_are_never_strict(changes: dict[str, Any]) -> None:
     assert list_choices(**changes) == {False}
+
+
+def test_no_run_is_strict_on_a_machine_without_fuse(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host_probes, "has_fuse", lambda in_guest: False)
+    assert list_choices() == {False}
 
 
 @pytest.mark.parametrize("is_needed", [False, True])

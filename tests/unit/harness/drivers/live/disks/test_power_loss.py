@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.seeds import Seeds
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, WORK_DIR
-from weaklink.harness.drivers.live.disks import fuse, seccomp
+from weaklink.harness.drivers.live.disks import fuse, syscalls
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.disks.power_loss import (
     PAGE_BYTES,
@@ -221,8 +221,8 @@ def test_plan_or_system_can_ask_for_ordered_writes(
     member: Any = SimpleNamespace(host=LocalCallMixin(), directory=str(tmp_path))
     reordered = 0
     for index in range(10):
-        write_sparse(tmp_path / seccomp.DATA_DIR / "log", 10_000, {0: b"n" * 10_000})
-        (tmp_path / seccomp.SYNCED_DIR).mkdir()
+        write_sparse(tmp_path / syscalls.DATA_DIR / "log", 10_000, {0: b"n" * 10_000})
+        mark_as_seen(tmp_path, tmp_path / syscalls.DATA_DIR / "log")
         counts = asyncio.run(disks.discard_unsynced(member, torn=True, fraction=index / 10))
         reordered += counts.get("reordered", 0)
     assert bool(reordered) == (not option and not capability)
@@ -232,9 +232,16 @@ def test_plan_or_system_can_ask_for_ordered_writes(
 @pytest.mark.parametrize("torn", [False, True])
 def test_sparse_file_stays_sparse_with_tracked_syncs(tmp_path: Path, torn: bool) -> None:
     size = 256 << 20
-    path = tmp_path / seccomp.DATA_DIR / "device"
+    path = tmp_path / syscalls.DATA_DIR / "device"
     write_sparse(path, size, {0: b"kept", size // 2: b"lost" * 1_000})
-    write_sparse(tmp_path / seccomp.SYNCED_DIR / str(path.stat().st_ino), size, {0: b"kept"})
-    assert seccomp.discard_unsynced(str(tmp_path), torn)["files"] == 1
+    write_sparse(tmp_path / syscalls.COPIES_DIR / str(path.stat().st_ino), size, {0: b"kept"})
+    mark_as_seen(tmp_path, path)
+    assert syscalls.discard_unsynced(str(tmp_path), torn)["files"] == 1
     assert path.stat().st_size == size
     assert path.stat().st_blocks * 512 < size / 10
+
+
+def mark_as_seen(node_dir: Path, path: Path) -> None:
+    """Pretend that a tracker has seen the node write a file."""
+    (node_dir / syscalls.COPIES_DIR).mkdir(exist_ok=True)
+    (node_dir / syscalls.COPIES_DIR / f"{path.stat().st_ino}{syscalls.SEEN}").touch()
