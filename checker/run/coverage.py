@@ -278,7 +278,7 @@ def _list_unavailable_episodes(reasons: Mapping[str, str]) -> Iterator[Gap]:
     for name, reason in reasons.items():
         yield Gap(
             GapCode.EPISODE_UNAVAILABLE,
-            f"the episode `{name}` could not run: {reason}",
+            f"the episode `{name}` could not run in full: {reason}",
             "See what this machine lacks with `weaklink doctor`, or list the episode in "
             "`excluded_episodes`.",
         )

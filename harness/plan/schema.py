@@ -492,8 +492,8 @@ class PlanDocument(Options, kw_only=False):
             deterministic guest. A database with a `version` runs live by default.
         nemesis: The faults to inject, or `standard` for the standard test.
         excluded_episodes: The episodes that `standard` leaves out, each with the reason.
-        unavailable_episodes: Those that the machine could not run, each with the reason. Weaklink
-            writes this key into a saved plan, and each entry is a gap.
+        unavailable_episodes: Those that the machine could not run in full, each with the reason.
+            Weaklink writes this key into a saved plan, and each entry is a gap.
         short_waits: How long to wait for what has already failed on an earlier cluster of the
             test. Weaklink writes this key into the saved plan of each later cluster.
         calibration: The load that a live run with episodes has chosen for your program. Weaklink

@@ -66,7 +66,8 @@ def select_episodes(built: BuiltPlan, names: Collection[str]) -> BuiltPlan:
             problem = f"has no such episode: {suggest_spelling(name, known)}"
         raise UserError(f"--episode {name}: {plan.name} {problem}")
     selected = _keep_episodes(plan, names)
-    return build_plan(replace(selected, excluded_episodes={}, unavailable_episodes={}))
+    weakened = {name: reason for name, reason in plan.unavailable_episodes.items() if name in names}
+    return build_plan(replace(selected, excluded_episodes={}, unavailable_episodes=weakened))
 
 
 def spread_episodes(plan: Plan, system: System, cluster_count: int) -> list[Plan]:

@@ -43,7 +43,7 @@ def describe_episodes(plan: Plan, system: System | None) -> Iterator[str]:
     for name, reason in plan.excluded_episodes.items():
         yield f"The episode {name} is excluded: {reason}"
     for name, reason in plan.unavailable_episodes.items():
-        yield f"The episode {name} cannot run, which is a gap: {reason}"
+        yield f"The episode {name} cannot run in full, which is a gap: {reason}"
 
 
 def _describe_fault(fault: ComponentSpec, *, is_first: bool) -> str:

@@ -96,12 +96,11 @@ def expand_standard_test(
         elif reason := _find_reason(episode.faults, explain_exclusion):
             excluded[episode.name] = reason
         elif reason := _find_reason(episode.faults, explain_unavailable):
-            (excluded if episode.is_optional else unavailable)[episode.name] = reason
+            unavailable[episode.name] = reason
         else:
-            steps = list(episode.faults)
-            obstacles = (explain_exclusion, explain_unavailable)
-            if not any(_find_reason(episode.preparations, explain) for explain in obstacles):
-                steps = [*episode.preparations, *(episode.prepared_faults or episode.faults)]
+            steps, weakness = _prepare(episode, explain_exclusion, explain_unavailable)
+            if weakness:
+                unavailable[episode.name] = weakness
             steps = _spare_other_services(steps, system, targets)
             faults += _make_entries(episode.name, steps, targets)
 
@@ -111,6 +110,19 @@ def expand_standard_test(
     return replace(
         plan, nemesis=tuple(nemesis), excluded_episodes=excluded, unavailable_episodes=unavailable
     )
+
+
+def _prepare(
+    episode: StandardEpisode, explain_exclusion: FaultObstacle, explain_unavailable: FaultObstacle
+) -> tuple[list[ComponentSpec], str]:
+    """Return an episode's steps, and why this machine leaves out its preparations, if it does."""
+    if _find_reason(episode.preparations, explain_exclusion):
+        return list(episode.faults), ""
+    for fault in episode.preparations:
+        if reason := explain_unavailable(fault):
+            weakness = f"It lacks the `{fault.name}` faults that prepare it. {reason}"
+            return list(episode.faults), weakness
+    return [*episode.preparations, *(episode.prepared_faults or episode.faults)], ""
 
 
 def _list_in_order(system: System, targets: Sequence[TargetName]) -> list[StandardEpisode]:

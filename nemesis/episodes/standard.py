@@ -30,13 +30,12 @@ class StandardEpisode(Struct, frozen=True):
     Attributes:
         name: Its name in plans and reports.
         faults: Its faults, without which it is left out.
-        preparations: Faults that precede them, if they can be injected, to widen a race.
+        preparations: Faults that precede them to widen a race, unless the plan excludes them.
         prepared_faults: What then replaces `faults`, if anything.
         min_nodes: The fewest nodes on which it makes sense.
         min_replicas: The same for the nodes of the first service.
         resembles: The episodes whose exclusion also excludes it, because it has their faults.
-        is_optional: Whether only a user's program gets it, without declaring its faults. It is no
-            gap if the machine cannot run it.
+        is_optional: Whether only a user's program gets it, without declaring its faults.
     """
 
     name: str

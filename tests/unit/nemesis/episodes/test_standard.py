@@ -13,6 +13,7 @@ from weaklink.harness.build.describe.plan_description import describe_plan
 from weaklink.harness.machine.doctor import host_probes
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.schema import NO_FAULT, Plan
+from weaklink.harness.run.series import select_episodes
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.nemesis.catalog import FAULT_TYPES, Tolerance, get_declared_name, get_fault_type
 from weaklink.nemesis.episodes.standard import list_standard_episodes
@@ -151,13 +152,13 @@ def test_partial_partition_cuts_a_link_of_whichever_node_leads(nodes: int) -> No
     assert list_targets(plan, "partial-partition") == ["busiest - second-node"]
 
 
-def test_episode_that_needs_no_declaration_is_no_gap_if_it_cannot_run(
+def test_episode_that_needs_no_declaration_is_a_gap_if_it_cannot_run(
     missing_faults: set[str],
 ) -> None:
     missing_faults.add("io-error")
     plan = load(PROGRAM)
-    assert plan.excluded_episodes.keys() == {"failed-write", "failed-sync"}
-    assert not plan.unavailable_episodes
+    assert plan.unavailable_episodes.keys() == {"failed-write", "failed-sync"}
+    assert not plan.excluded_episodes
 
 
 def test_exclusion_extends_to_the_episodes_that_have_the_same_faults() -> None:
@@ -195,13 +196,25 @@ def test_system_that_survives_only_the_crash_of_a_minority_never_loses_all_power
     assert {"crash", "torn-write"} <= list_faults(plan).keys()
 
 
-def test_missing_preparation_is_dropped_but_a_missing_fault_is_recorded(
-    missing_faults: set[str],
-) -> None:
+def test_episode_without_its_preparation_still_runs_but_is_a_gap(missing_faults: set[str]) -> None:
     missing_faults.update(["slow-disk", "torn-write"])
     plan = load(PROGRAM)
     assert list_faults(plan)["power-failure"] == ["lose-unsynced"] * 2
-    assert plan.unavailable_episodes.keys() == {"torn-write", "torn-write-all"}
+    assert plan.unavailable_episodes.keys() == {"power-failure", "torn-write", "torn-write-all"}
+    assert "`slow-disk`" in plan.unavailable_episodes["power-failure"]
+
+    built = build_plan(plan)
+    assert select_episodes(built, ["power-failure"]).plan.unavailable_episodes.keys() == {
+        "power-failure"
+    }
+    assert not select_episodes(built, ["pause"]).plan.unavailable_episodes
+
+
+def test_preparation_that_the_plan_excludes_is_no_gap(missing_faults: set[str]) -> None:
+    missing_faults.add("slow-disk")
+    plan = load(PROGRAM, fuzz={"excluded_faults": {"slow-disk": "The disks are quick."}})
+    assert list_faults(plan)["power-failure"] == ["lose-unsynced"] * 2
+    assert not plan.unavailable_episodes
 
 
 def test_saved_plan_lists_its_episodes_and_loads_unchanged(tmp_path: Path) -> None:
