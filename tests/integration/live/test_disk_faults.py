@@ -22,8 +22,8 @@ from weaklink.harness.drivers.live.clocks.clocks_and_timers import (
     SkewedNodeClock,
     write_clock_fault,
 )
+from weaklink.harness.drivers.live.disks.disk_control import DISK_CONTROL_FILE
 from weaklink.harness.drivers.live.disks.wal import (
-    DISK_CONTROL_FILE,
     DISK_FULL_EXIT_CODE,
     WalCorruptionError,
     WalFaultInjector,

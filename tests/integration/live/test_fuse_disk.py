@@ -20,12 +20,8 @@ from tests.support.fuse_mount import FuseDiskMount, write
 from weaklink.harness.base.file_names import SYNCED_DIR
 from weaklink.harness.drivers.live.disks import disk_log, fuse, io_errors
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
-from weaklink.harness.drivers.live.disks.wal import (
-    DELAYED_SYNCS_SLOT,
-    DISK_CONTROL_FILE,
-    set_disk_full,
-    set_sync_delay,
-)
+from weaklink.harness.drivers.live.disks.disk_control import DELAYED_SYNCS_SLOT, DISK_CONTROL_FILE
+from weaklink.harness.drivers.live.disks.wal import set_disk_full, set_sync_delay
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms.local.hosts import LocalHost, RunReaper

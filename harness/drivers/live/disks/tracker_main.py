@@ -52,7 +52,7 @@ CALLS_BY_MODE: dict[str, tuple[str, ...]] = {
 
 def _build_filter(mode: str, *, reports_calls: bool) -> list[seccomp_filter.BpfInstruction]:
     names = set(CALLS_BY_MODE[mode])
-    numbers = set()
+    numbers: set[int] = set()
     conditions = []
     if mode == KEEP_SYNCED:
         conditions += seccomp_filter.notify_on_flags("msync", 2, MS_SYNC)

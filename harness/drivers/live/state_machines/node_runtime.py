@@ -19,7 +19,7 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.drivers.live.capture.writer import RECEIVE, SEND, START, TIMER, CaptureWriter
 from weaklink.harness.drivers.live.clocks import clocks_and_timers
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import NamedTimers, SkewedNodeClock
-from weaklink.harness.drivers.live.disks import wal
+from weaklink.harness.drivers.live.disks.disk_control import DISK_CONTROL_FILE
 from weaklink.harness.drivers.live.disks.wal import WalFaultInjector, WalWriter
 from weaklink.harness.drivers.live.links.connections import (
     AuthenticatingListener,
@@ -124,7 +124,7 @@ class NodeRuntime:
         self._triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
         wal_path = Path(request.wal_path)
         self._clock.attach_control_file(wal_path.with_name(clocks_and_timers.CLOCK_CONTROL_FILE))
-        faults = WalFaultInjector(wal_path.with_name(wal.DISK_CONTROL_FILE))
+        faults = WalFaultInjector(wal_path.with_name(DISK_CONTROL_FILE))
         self._wal = WalWriter(wal_path, system.record, self._loop, self._on_durable, faults)
         listener = AuthenticatingListener(
             request.secret, lambda: self.channel.send(control_channel.ConnectionRejected())
