@@ -56,6 +56,7 @@ class ServiceObserver:
         self.outage: Nanos = 0
         self.latency: Nanos = 0
         self.has_timed_out = False
+        self._leaders: set[NodeId] = set()  # They served updates that the other nodes refuse.
         self._first_update: Nanos | None = None
         self._report = report
         self._ignored_nodes: Collection[NodeId] = ()
@@ -73,6 +74,7 @@ class ServiceObserver:
         self.has_timed_out = False
         self._first_update = None
         self._ignored_nodes = ignored_nodes
+        self._leaders.clear()
         self._pending.clear()
         self._recent_keys.clear()
         self._served_keys.clear()
@@ -81,6 +83,11 @@ class ServiceObserver:
     def has_served(self) -> bool:
         """Whether an update has been sent and served since the last `watch`."""
         return self.served_count > 0
+
+    @property
+    def sole_server(self) -> NodeId | None:
+        """The only node that has served updates since the last `watch`, if the others refuse."""
+        return next(iter(self._leaders)) if len(self._leaders) == 1 else None
 
     @property
     def pending_count(self) -> int:
@@ -142,11 +149,14 @@ class ServiceObserver:
             return
         self.has_timed_out |= completion.code == "timeout"
         # A follower's refusal may look like a rejection, as the status 400 or an empty queue does.
-        measured = self._report.measured_refusals.get(classify_operation(invocation), ())
+        operation = classify_operation(invocation)
+        measured = self._report.measured_refusals.get(operation, ())
         if not classify_outcome(completion).is_served or identify_error(completion) in measured:
             return
         if not self.has_served and self._first_update is not None:
             self.outage = completion.time - self._first_update
             self.latency = completion.time - invocation.time
         self.served_count += 1
+        if self._report.server_counts.get(operation) == 1:
+            self._leaders.add(node)
         self._served_keys.add(invocation.key)

@@ -327,6 +327,7 @@ class EpisodePacer:
             self._message_counts = counts = yield from self._waits.count_messages()
             traffic = {node: count - earlier.get(node, 0) for node, count in counts.items()}
         chosen = {}
+        leader = self._observer.sole_server  # Better evidence: traffic includes refused requests.
         for rank in ranks:
             nodes = list(
                 self._system.services[rank.service] if rank.service else self._system.nodes
@@ -335,7 +336,8 @@ class EpisodePacer:
                 nodes = [
                     node for node in nodes if self._observer.roles.get(node) != "leader"
                 ] or nodes
-            chosen[rank] = name_nodes([self._choice.choose(visit.name, rank, nodes, traffic)])
+            loads = {leader: 1} if leader and leader in nodes else traffic
+            chosen[rank] = name_nodes([self._choice.choose(visit.name, rank, nodes, loads)])
         return visit.target.substitute(lambda name: chosen.get(name, (name,)))
 
     def _choose_later_target(

@@ -112,6 +112,15 @@ def test_visit_stands_for_those_that_would_be_alike() -> None:
     assert count_episodes(episodes).is_complete
 
 
+def test_busiest_node_is_the_one_that_alone_serves_updates() -> None:
+    def refuse_at_followers(request):
+        return request.node != "n2" and "status-503"
+
+    faults = [{"episode": name, "fault": "slow", "targets": "busiest"} for name in "ab"]
+    _, history = run_script(refuse_at_followers, nemesis=faults, time_limit="1ms")
+    assert [episode.outcome.nodes for episode in find_episodes(history)] == [("n2",), ("n2",)]
+
+
 @pytest.mark.parametrize(
     "link, exit_code", [(["busiest", "second-node"], EXIT_OK), (["n1", "n2"], EXIT_UNKNOWN)]
 )
