@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 
 from weaklink.harness.analysis.ledger import LedgerEntry, get_ledger
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -15,8 +15,9 @@ from weaklink.harness.clients.served import (
     TOO_MANY_REDIRECTS,
     Outcome,
 )
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO
+from weaklink.harness.history.values import value_key
 
 MIN_COUNT = 20  # Fewer unknown outcomes hardly weaken a check.
 # Faults cause some in any system. A follower's refusal, which needs no fault, counts without this.
@@ -45,6 +46,8 @@ def warn_undeclared_response(history: History) -> Iterator[RunNote]:
     is_refusal = any(map(ledger.is_refusal, requests))
     if len(requests) < MIN_COUNT or not (is_refusal or len(requests) >= MIN_SHARE * len(updates)):
         return
+    if _has_visible_effect(history, requests):  # No line could declare that.
+        return
 
     status = code.removeprefix(_STATUS_PREFIX) if code != ERROR_REPLY else ""
     tests = [f"status: {status}"] if status else []
@@ -64,6 +67,23 @@ def warn_undeclared_response(history: History) -> Iterator[RunNote]:
         f"unknown. {advice} under `client`"
     )
     yield RunNote(NoteCode.OUTCOME_NOT_DECLARED, message)
+
+
+def _has_visible_effect(history: History, requests: Sequence[LedgerEntry]) -> bool:
+    """Return whether a read returned a value that only one of these updates has sent."""
+
+    def identify(call: Call, value: object) -> Hashable:
+        return value_key(call.invoke.key), value_key(value)
+
+    suspects = {request.call.invoke.index for request in requests}
+    values = {identify(request.call, request.call.invoke.value) for request in requests}
+    seen = set()
+    for call in history.calls:
+        if call.is_ok and is_read(call.invoke):
+            seen.add(identify(call, call.result))
+        elif call.invoke.index not in suspects and not call.is_failed:
+            values.discard(identify(call, call.invoke.value))
+    return not values.isdisjoint(seen)
 
 
 def _identify_response(request: LedgerEntry) -> tuple[str, str] | None:

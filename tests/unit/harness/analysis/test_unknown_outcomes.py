@@ -47,6 +47,18 @@ def test_redirects_that_were_followed_in_vain_get_no_advice() -> None:
     assert not list_notes([["status-307", "too many redirects"]] * 30)
 
 
+@pytest.mark.parametrize(("read_value", "note_count"), [(7, 0), (None, 1)])
+def test_response_whose_write_was_read_gets_no_advice(read_value: Any, note_count: int) -> None:
+    ops: list[Op] = []
+    for value in range(30):
+        write = invoke("write", value, process=value)
+        ops += [write, info(write, ["error-reply", "ERR leadership lost; outcome unknown"])]
+    read = invoke("read", None, process=30)
+    ops += [read, ok(read, read_value)]
+    history = History([replace(op, index=index, time=index) for index, op in enumerate(ops)])
+    assert len(list(warn_undeclared_response(history))) == note_count
+
+
 def test_line_matches_the_responses_that_name_any_leader_and_no_others() -> None:
     bodies = [f'{{"error": "not the leader", "leader": "n{number % 3}"}}' for number in range(30)]
     [note] = list_notes([["status-503", body] for body in bodies])
