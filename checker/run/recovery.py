@@ -563,7 +563,8 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
     if failure.extended_timeout:
         waited = format_duration(failure.extended_timeout)
         response += f", and no answer within {waited} without other load"
-    return f"{subject} still failed at {time} ({response})"
+    others = ", while other nodes served it" if failure.is_partial else ""
+    return f"{subject} still failed at {time} ({response}){others}"
 
 
 def _end_final_kills(history: History, stopped_nodes: set[str]) -> list[FaultInterval]:
