@@ -6,28 +6,17 @@ The service check uses this for its last attempt. The rules are in docs/verdicts
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Mapping
 from statistics import median_low
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.clients.served import classify_operation
-from weaklink.harness.generator.script import Script, ScriptRunner, tell_driver
+from weaklink.harness.generator.script import Script, tell_driver
 from weaklink.harness.history.history import Call
-from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.interfaces.driver import (
-    NODES_INSPECTED,
-    CpuUse,
-    ExtendTimeoutsCommand,
-    MeasureCpuUseCommand,
-)
+from weaklink.harness.interfaces.driver import ExtendTimeoutsCommand
 
 PATIENT_TIMEOUT = 10 * SECOND  # Nobody would call a server alive that is slower when it is idle.
 TIMEOUT_FACTOR = 3  # A timeout is this multiple of the slowest operation, whose latency varies.
 RECENT_LATENCIES = 5  # The median of these ignores a cold start, or the wait for a backlog.
-# A node has had no fair chance to answer if it mostly waited for a CPU, and hardly got one. One
-# whose own threads spin waits as much, but it also runs.
-MIN_STARVED_WAIT_SHARE = 0.5
-MAX_STARVED_RUN_SHARE = 0.15
 
 
 class Patience:
@@ -38,13 +27,10 @@ class Patience:
         is_active: Whether a patient attempt is in progress.
     """
 
-    def __init__(self, runner: ScriptRunner) -> None:
+    def __init__(self) -> None:
         self.min_timeout: Nanos = 0
         self.is_active = False
-        self._runner = runner
         self._latencies = defaultdict[str, deque[Nanos]](lambda: deque(maxlen=RECENT_LATENCIES))
-        self._began_at: Nanos = 0
-        self._cpu_uses: Mapping[NodeId, CpuUse] = {}
 
     @property
     def slowest_latency(self) -> Nanos:
@@ -65,34 +51,10 @@ class Patience:
         """Let each request take `timeout`, until `end` or `extend_timeouts` is called."""
         self.is_active = True
         self._latencies.clear()  # The system may have become slower.
-        yield from self.reset_cpu_use()
         yield tell_driver(ExtendTimeoutsCommand(max(timeout, self.min_timeout)))
-
-    def reset_cpu_use(self) -> Script[None]:
-        """Measure the nodes' use of the CPU from now on, if a patient attempt is in progress."""
-        if self.is_active:
-            self._began_at = self._runner.now
-            self._cpu_uses = yield from self._measure_cpu_use()
 
     def end(self) -> Script[None]:
         """End any patient attempt, with a timeout that suits the latency which it has measured."""
         if self.is_active:
             needed = min(TIMEOUT_FACTOR * self.slowest_latency, PATIENT_TIMEOUT)
             yield from self.extend_timeouts(needed)
-
-    def list_starved_nodes(self) -> Script[tuple[NodeId, ...]]:
-        """Return the nodes that have needed a CPU since `reset_cpu_use`, and hardly got one."""
-        uses = yield from self._measure_cpu_use()
-        elapsed = self._runner.now - self._began_at
-        starved = []
-        for node, use in uses.items():
-            earlier = self._cpu_uses.get(node, use)
-            has_waited = use.wait_time - earlier.wait_time > MIN_STARVED_WAIT_SHARE * elapsed
-            has_run = use.run_time - earlier.run_time > MAX_STARVED_RUN_SHARE * elapsed
-            if has_waited and not has_run:
-                starved.append(node)
-        return tuple(starved)
-
-    def _measure_cpu_use(self) -> Script[dict[NodeId, CpuUse]]:
-        answer = yield from self._runner.ask_driver(MeasureCpuUseCommand(), NODES_INSPECTED)
-        return dict(answer.observed)

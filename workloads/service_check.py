@@ -27,10 +27,12 @@ from weaklink.harness.interfaces.service_check import (
     ServiceSymptom,
 )
 from weaklink.harness.plan.schema import MAX_CLIENTS
+from weaklink.workloads.cpu_meter import CpuMeter
 from weaklink.workloads.patience import PATIENT_TIMEOUT, TIMEOUT_FACTOR
 from weaklink.workloads.service_baseline import Baseline
 from weaklink.workloads.service_rounds import (
     RETRY_DELAY,
+    TIMEOUT,
     Round,
     RoundSender,
     ServiceCheckSettings,
@@ -71,6 +73,8 @@ class ServiceCheck:
         self._settings = settings
         self._report = report
         report.lease = sequence.lease
+        self._outage_meter = CpuMeter(runner)  # Since the first failure of the current check.
+        self._round_meter = CpuMeter(runner)  # Since the start of the current patient round.
 
     def run_baseline(self) -> Script[None]:
         """Measure how many nodes serve each step, and how the others refuse it."""
@@ -178,7 +182,6 @@ class ServiceCheck:
                 return
             key = keys[turn % len(keys)]
             started = runner.now
-            yield from patience.reset_cpu_use()
             result = yield from self._check_round(run, key, turn, is_full=needs_streak)
             failure = result.summarize_failures()
             if failure is None:
@@ -191,6 +194,8 @@ class ServiceCheck:
                 streak += 1
                 continue
 
+            if not has_failed and self._settings.client_timeout:
+                yield from self._outage_meter.start()
             has_failed = True
             self.sender.is_hurried &= result.met_old_connection  # The system may limit the rate.
             # The wait for a write that was lost does not show for how long the system was down.
@@ -220,9 +225,19 @@ class ServiceCheck:
             streak_start = runner.now
 
         yield from patience.end()
-        if relapses > 1:
-            failure = replace(failure, is_intermittent=True)
-        else:
+        failure = yield from self._explain_relapse(failure, has_served=last_pass > began)
+        failure = replace(failure, is_intermittent=relapses > 1)
+        yield from self._report_failure(failure, run, keys, turn)
+
+    def _report_failure(
+        self,
+        failure: ServiceFailure,
+        run: Callable[[Any], ServiceSteps],
+        keys: Sequence[Any],
+        turn: int,
+    ) -> Script[None]:
+        """Record why the check has given up, after finding out whom a lasting failure affects."""
+        if not failure.is_intermittent:
             diagnosed = yield from self._diagnose(failure, run, keys, turn)
             failure = replace(
                 diagnosed,
@@ -252,8 +267,18 @@ class ServiceCheck:
                     break
             else:
                 return failure  # A node that answers with an error has had a CPU.
-        starved_nodes = yield from patience.list_starved_nodes()
+        starved_nodes = yield from self._round_meter.list_starved_nodes()
         return replace(failure, extended_timeout=PATIENT_TIMEOUT, starved_nodes=starved_nodes)
+
+    def _explain_relapse(
+        self, failure: ServiceFailure, *, has_served: bool
+    ) -> Script[ServiceFailure]:
+        """Add the nodes whose lack of CPU time may be why a system serves only now and then."""
+        lacks_server = failure.symptom is ServiceSymptom.REFUSED or failure.error == TIMEOUT
+        is_measured = bool(self._settings.client_timeout)
+        if failure.starved_nodes or not (has_served and lacks_server and is_measured):
+            return failure
+        return replace(failure, starved_nodes=(yield from self._outage_meter.list_delayed_nodes()))
 
     def _is_hopeless(self, failure: ServiceFailure) -> bool:
         """Return whether a round fails because of nodes that have exited, so that none can pass."""
@@ -307,6 +332,8 @@ class ServiceCheck:
         self, run: Callable[[Any], ServiceSteps], key: Any, turn: int, *, is_full: bool
     ) -> Script[Round]:
         """Run a round through all nodes that must serve, or through one."""
+        if self.sender.patience.is_active:
+            yield from self._round_meter.start()
         all_nodes = self._settings.nodes
         exempt_nodes = self.sender.exempt_nodes
         nodes = [node for node in all_nodes if node not in exempt_nodes] or list(all_nodes)

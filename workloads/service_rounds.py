@@ -130,7 +130,7 @@ class RoundSender:
         settings: ServiceCheckSettings,
         report: ServiceReport,
     ) -> None:
-        self.patience = Patience(runner)
+        self.patience = Patience()
         self.client_count = len(report.homes)
         self.exempt_nodes: Collection[NodeId] = ()
         self.starting_nodes: set[NodeId] = set()

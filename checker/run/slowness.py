@@ -32,7 +32,7 @@ def explain_slowness(
     if failure.starved_nodes:
         nodes = join_with_conjunction(list(failure.starved_nodes), "and")
         return FindingCode.MACHINE_SATURATED.finding(
-            f"{message}; the machine was saturated: {nodes} mostly waited for a CPU",
+            f"{message}; the machine was saturated: {nodes} often waited for a CPU",
             time_ns=request.start,
         )
     if not failure.extended_timeout:

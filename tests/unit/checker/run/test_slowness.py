@@ -97,3 +97,26 @@ def test_hang_in_the_baseline_fails_unless_it_only_affects_new_keys(
             return super().accept(op, now, is_paused=is_paused)
 
     assert judge(HangingServer()) == result
+
+
+@pytest.mark.parametrize(
+    ("cpu_shares", "code"),
+    [
+        ((0.02, 0.01), "service-stopped"),
+        ((0.6, 0.3), "service-stopped"),
+        ((0.05, 0.2), "machine-saturated"),
+    ],
+    ids=["idle", "spinning", "delayed"],
+)
+def test_system_that_serves_now_and_then_fails_unless_its_nodes_were_delayed(
+    cpu_shares: tuple[float, float], code: str
+) -> None:
+    class FlappingServer(QueueingServer):
+        def accept(self, op: Any, now: int, *, is_paused: bool) -> tuple[float, Any]:
+            is_served = now < 2 * SECOND or (8 * SECOND < now < 10 * SECOND and self.budget > 0)
+            self.budget -= is_served and now > 2 * SECOND
+            return super().accept(op, now, is_paused=False) if is_served else (float("inf"), op)
+
+    server = FlappingServer(cpu_shares=cpu_shares)
+    server.budget = 12
+    assert judge(server)[1] == [code]
