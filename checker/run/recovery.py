@@ -273,12 +273,13 @@ class RecoveryVerdict:
         """Return when the operation began to fail at the request's node, for its key or for all."""
         first = request
         has_other_success = False
+        is_refused = self._ledger.is_refusal(request)  # Otherwise, a refusal was a sign of health.
         for other in reversed(self._ledger.requests):
             is_peer = (other.operation, other.route) == (request.operation, request.route)
             if not is_peer or other.start > request.start:
                 continue
             if other.key == request.key:
-                if other.call.is_ok:
+                if other.call.is_ok or (self._ledger.is_refusal(other) and not is_refused):
                     break
                 first = other
                 has_other_success = False

@@ -149,3 +149,14 @@ def test_finding_in_the_baseline_does_not_hide_why_no_episode_ran() -> None:
     result = replace(result, episode_table=replace(result.episode_table, findings=(stale_read,)))
     plan = build_script_plan(refuse_new_keys, nemesis=[CRASH]).plan
     assert "did not work before the workload" in format_run_summary(result, plan)
+
+
+def test_outage_of_a_follower_is_not_dated_back_to_its_refusals() -> None:
+    def stop_after_crash(request: StoreRequest) -> Any:
+        return "broken" if request.is_after else request.node != "n2" and "status-409"
+
+    result, _ = run_series(stop_after_crash, ONE_CLIENT, CRASH)
+    assert list_verdicts(result.episode_table) == [
+        ("one-client", Verdict.VALID),
+        ("crash", Verdict.INVALID),
+    ]
