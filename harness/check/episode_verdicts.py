@@ -14,6 +14,7 @@ from weaklink.checker.interface import CheckResult, Verdict, format_log_excerpts
 from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.symptoms import (
+    FAILED_WRITE_APPLIED,
     LOST_WRITES,
     NODE_CRASHED,
     Promise,
@@ -64,6 +65,10 @@ LOG_DELAY = 250 * MS  # A line gets the time at which Weaklink noticed it, which
 _NOT_DURABLE_REMEDY = (
     "If a node is meant to come back empty, because it keeps its state in memory, set "
     "`durable: false` under `system`."
+)
+_WRONG_DECLARATION_REMEDY = (
+    "If your server may give that response to a write that takes effect, narrow the `fail_if` or "
+    "`fail_on` that matches it."
 )
 _OK = EpisodeCell(Verdict.VALID)
 _UNKNOWN = EpisodeCell(Verdict.UNKNOWN)
@@ -337,7 +342,9 @@ def _describe_violation(
         check,
         str(FailureSignature.from_finding(check, Verdict.INVALID, finding)),
         tuple(map(strip_control_chars, details[-MAX_DETAIL_LINES:])),
-        finding.remedy or _suggest_no_durability(plan, episode, symptom),
+        finding.remedy
+        or _suggest_no_durability(plan, episode, symptom)
+        or _question_declarations(plan, symptom),
     )
 
 
@@ -352,6 +359,13 @@ def _suggest_no_durability(plan: Plan, episode: str, symptom: Symptom) -> str:
     )
     has_restart = _find_disturbance(plan, episode) is Disturbance.CRASH
     return _NOT_DURABLE_REMEDY if has_restart and has_intact_disks else ""
+
+
+def _question_declarations(plan: Plan, symptom: Symptom) -> str:
+    """Return the remedy for a write that only the plan may have called failed, or ""."""
+    client = str(plan.system.options.get("client", ""))
+    has_declaration = "fail_if" in client or "fail_on" in client
+    return _WRONG_DECLARATION_REMEDY if symptom == FAILED_WRITE_APPLIED and has_declaration else ""
 
 
 def _is_drawn(plan: Plan) -> bool:
