@@ -1,8 +1,8 @@
 """Track which of a simulated node's data would survive a power failure.
 
-The model is a journaling file system. Syncing a file makes its contents durable, along with every
-directory entry under the data directory. Later creations, renames and removals are not durable. The
-files themselves are real; their durable state is kept in memory.
+The model is that of docs/faults.md. Creations, renames and deletions are durable at once. A sync
+stores what its file held when the sync began, and only once it ends. The files themselves are real,
+and their durable contents are kept in memory.
 """
 
 from __future__ import annotations
@@ -10,114 +10,258 @@ from __future__ import annotations
 import os
 import resource
 import shutil
-from collections.abc import Collection, Iterable
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
+from weaklink.apps.simulation.synced_file import Snapshot, SyncedFile
+from weaklink.harness.drivers.live.disks.power_loss import (
+    PAGE_BYTES,
+    apply_power_loss,
+    have_same_contents,
+)
+from weaklink.harness.drivers.live.disks.sparse_files import copy_file
+
+FileId = tuple[int, int]  # The device and the inode.
+# Names the file in which a shim lists the syncs that it cannot report at once.
+SYNC_LIST_VARIABLE = "WEAKLINK_SYNCED"
+ALL_FILES: FileId = (0, 0)  # As in the shims.
+# Deleted files are looked for when the number of open ones has doubled, and exceeds this.
+MIN_FILES_TO_SWEEP = 16
 
 
 class DurabilityTracker:
-    """The durable state of a directory tree. Initially nothing is durable."""
+    """The durable state of a directory tree. Initially all its files count as empty.
+
+    The creator must call `close`.
+
+    Attributes:
+        sync_list: The file in which the shims list syncs. Each line is a `FileId`.
+    """
 
     def __init__(self, root: Path) -> None:
-        """Prepare to track which file data under `root` would survive a power loss.
-
-        This also raises the process's limit on open files, because each synced file is kept open.
-        """
+        """Prepare to track the files under `root`, and raise the limit on open files."""
         # Each synced file is kept open, and PostgreSQL has thousands.
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-        self._root = str(root.resolve())
-        self._directories: list[str] = []
-        # By path: the inode of a regular file, or the target of a symbolic link.
-        self._entries: dict[str, int | str] = {}
-        self._synced_contents: dict[int, bytes] = {}  # By inode.
-        # By inode. Synced files are kept open, so that their inodes are not reused.
-        self._pinned_fds: dict[int, int] = {}
+        self._root = root.resolve()
+        self.sync_list = Path(f"{self._root}.synced")
+        self._list_offset = 0
+        self._files: dict[FileId, SyncedFile] = {}
+        self._fds: dict[FileId, int] = {}  # They also prevent the reuse of these inodes.
+        self._unnamed: set[FileId] = set()  # Files of O_TMPFILE, which may still get a name.
+        self._sweep_at = MIN_FILES_TO_SWEEP
+        self._running_syncs: dict[int, list[tuple[SyncedFile, Snapshot]]] = {}
+        self._sync_count = 0
+        self._blind_spots: list[str] = []  # What may be syncing files unobserved.
+        self._unreadable: set[FileId] = set()  # Files that were synced, but could not be opened.
 
-    def sync(self, path: str = "") -> None:
-        """Make the contents of `path`, and all directory entries, survive a simulated power loss.
+    def begin_sync(self, file_id: FileId, path: str = "", span: range | None = None) -> int:
+        """Remember what a sync covers, and return the number with which to end it.
 
-        An empty `path` means all files. A path outside the tracked directory is ignored.
+        Args:
+            file_id: The file, or ALL_FILES.
+            path: A path that may lead to the file. One without a name can be found only so.
+            span: The bytes that are synced, if not all.
         """
-        if not path or self._contains(path):
-            self._snapshot_entries()
-            self._save_contents([path] if path else self._entries)
+        self._forget_deleted_files()
+        paths = dict(self._list_files()) if file_id == ALL_FILES else {file_id: path}
+        snapshots = []
+        for each_id, each_path in paths.items():
+            if self._open(each_id, each_path):
+                file = self._files[each_id]
+                snapshots.append((file, file.begin_sync(_read_snapshot(self._fds[each_id], span))))
+        self._sync_count += 1
+        self._running_syncs[self._sync_count] = snapshots
+        return self._sync_count
 
-    def sync_earlier(self, files: Collection[tuple[str, int]]) -> None:
-        """Apply `sync` to files that may have been renamed since, given as `(path, inode)`."""
-        if any(self._contains(path) for path, _ in files):
-            inodes = {inode for _, inode in files}
-            self._snapshot_entries()
-            self._save_contents(name for name, inode in self._entries.items() if inode in inodes)
+    def end_sync(self, number: int) -> None:
+        """Make the data durable that `begin_sync` remembered."""
+        for file, snapshot in self._running_syncs.pop(number, ()):
+            file.end_sync(snapshot)
 
-    def _contains(self, path: str) -> bool:
-        return f"{path}/".startswith(f"{self._root}/")
+    def sync(self, file_id: FileId = ALL_FILES, path: str = "", span: range | None = None) -> None:
+        """Begin and end a sync."""
+        self.end_sync(self.begin_sync(file_id, path, span))
 
-    def _save_contents(self, names: Iterable[str]) -> None:
-        """Record the contents of these files as durable, and forget the files that were removed."""
-        for name in names:
-            if isinstance(inode := self._entries.get(name), int):
-                self._synced_contents[inode] = Path(name).read_bytes()
-                if inode not in self._pinned_fds:
-                    self._pinned_fds[inode] = os.open(name, os.O_RDONLY)
-        for inode in self._pinned_fds.keys() - set(self._entries.values()):
-            del self._synced_contents[inode]
-            os.close(self._pinned_fds.pop(inode))
+    def apply_listed_syncs(self) -> None:
+        """Sync the files that the shims have newly listed, with their current contents."""
+        try:
+            with open(self.sync_list, "rb", buffering=0) as file:
+                file.seek(self._list_offset)
+                *lines, _unfinished = file.read().split(b"\n")
+        except FileNotFoundError:
+            return
+        self._list_offset += sum(len(line) + 1 for line in lines)
+        file_ids = {(int(device), int(inode)) for device, inode in map(bytes.split, lines)}
+        if ALL_FILES in file_ids:
+            self.sync()
+            return
+        paths = dict(self._list_files()) if file_ids - self._files.keys() else {}
+        for file_id in file_ids & (self._files.keys() | paths.keys()):
+            self.sync(file_id, paths.get(file_id, ""))
 
-    def _snapshot_entries(self) -> None:
-        """Record all current file and directory names as those that survive a power loss."""
-        previous = self._entries
-        self._directories = []
-        self._entries = {}
-        pending = [self._root]
-        while pending:
-            directory = pending.pop()
-            try:
-                entries = list(os.scandir(directory))
-            except OSError:  # The program has removed the root, or made a directory unreadable.
-                continue
-            self._directories.append(directory)
-            for entry in entries:
-                if entry.is_file(follow_symlinks=False):
-                    # A listing's inode numbers save a stat, but some file systems omit them.
-                    is_known = previous.get(entry.path) == entry.inode()
-                    self._entries[entry.path] = entry.inode() if is_known else entry.stat().st_ino
-                elif entry.is_symlink():
-                    self._entries[entry.path] = os.readlink(entry.path)
-                elif entry.is_dir():
-                    pending.append(entry.path)
+    def begin_blind_spot(self, cause: str) -> None:
+        """Record that `cause`, such as "the child process cp", may sync any file unobserved."""
+        self._blind_spots.append(cause)
 
-    def apply_power_loss(self, torn: bool, tear_fraction: float) -> dict[str, int]:
-        """Simulate a power loss by reverting the tracked files to their last synced state.
+    def end_blind_spot(self, cause: str) -> None:
+        """Make all current data durable, because `cause` may have synced it."""
+        with suppress(ValueError):  # A power failure has ended it already.
+            self._blind_spots.remove(cause)
+        self._assume_synced(cause)
 
-        If `torn`, part of the unsynced data survives. See `power_loss.apply_power_loss`.
+    def apply_power_loss(
+        self, torn: bool, tear_fraction: float
+    ) -> tuple[dict[str, int], list[str]]:
+        """Revert the files to their synced contents. If `torn`, keep a part of the rest.
 
         Returns:
-            Counts of the lost data, keyed by what was counted.
+            The counts of `power_loss.apply_power_loss`, and each cause for which data was kept
+                without an observed sync.
         """
-        root = Path(self._root)
         durable = Path(f"{self._root}.left")
-        for directory in (self._root, *self._directories):
-            (durable / os.path.relpath(directory, root)).mkdir(exist_ok=True)
-            if os.path.exists(directory):  # PostgreSQL requires a private data directory.
-                shutil.copymode(directory, durable / os.path.relpath(directory, root))
-        for name, inode in self._entries.items():
-            path = durable / os.path.relpath(name, root)
-            if isinstance(inode, str):
-                path.symlink_to(inode)
-                continue
-            path.write_bytes(self._synced_contents.get(inode, b""))
-            if os.path.exists(name):
-                shutil.copystat(name, path)
-        lost = apply_power_loss(root, durable, torn, tear_fraction)
-        shutil.rmtree(root)
-        durable.rename(root)
-        self.sync()
-        return lost
+        with ExitStack() as stack:
+            files = list(self._list_files())
+            for _, path in files:
+                _allow_access(path, stack)
+            self.apply_listed_syncs()
+            for cause in dict.fromkeys(self._blind_spots):
+                self._assume_synced(cause)
+            for file_id in self._unreadable:
+                self._assume_synced("a file that Weaklink may not read", file_id)
+            causes = self._write_durable_files(files, durable)
+            counts = apply_power_loss(self._root, durable, torn, tear_fraction)
+            for path in dict(files).values():
+                _restore_contents(durable / os.path.relpath(path, self._root), Path(path))
+            shutil.rmtree(durable)
+            self._forget_all()
+            self.sync()
+        return counts, sorted(causes)
 
     def close(self) -> None:
-        """Close the synced files, which are kept open so that their inodes are not reused."""
-        for fd in self._pinned_fds.values():
+        """Close the synced files, and delete the list of syncs."""
+        self._forget_all()
+        self.sync_list.unlink(missing_ok=True)
+
+    def _forget_all(self) -> None:
+        for fd in self._fds.values():
             os.close(fd)
-        self._pinned_fds.clear()
+        self._fds.clear()
+        self._files.clear()
+        self._unnamed.clear()
+        self._unreadable.clear()
+        self._running_syncs.clear()
+        self._blind_spots.clear()
+
+    def _list_files(self) -> Iterator[tuple[FileId, str]]:
+        """Yield each regular file in the tree, once for each of its names."""
+        for directory, _, names in os.walk(self._root):
+            for name in names:
+                path = f"{directory}/{name}"
+                with suppress(OSError):  # A process that is not simulated has removed it.
+                    status = os.lstat(path)
+                    if stat.S_ISREG(status.st_mode):
+                        yield (status.st_dev, status.st_ino), path
+
+    def _open(self, file_id: FileId, path: str) -> bool:
+        """Start tracking a file, through `path` or a name in the tree. Return whether it worked."""
+        if file_id in self._files:
+            return True
+        is_forbidden = False
+        for candidate in self._list_candidates(file_id, path):
+            try:
+                status = os.stat(candidate)
+                if (status.st_dev, status.st_ino) == file_id:
+                    self._track(file_id, os.open(candidate, os.O_RDONLY))
+                    return True
+            except FileNotFoundError:
+                continue
+            except PermissionError:
+                is_forbidden = True
+        if is_forbidden:  # Otherwise it was deleted, or is outside the tree.
+            self._unreadable.add(file_id)
+        return False
+
+    def _list_candidates(self, file_id: FileId, path: str) -> Iterator[str]:
+        yield path
+        yield from (name for each_id, name in self._list_files() if each_id == file_id)
+
+    def _track(self, file_id: FileId, fd: int) -> None:
+        self._fds[file_id] = fd
+        self._files[file_id] = SyncedFile()
+        if not os.fstat(fd).st_nlink:
+            self._unnamed.add(file_id)
+
+    def _forget_deleted_files(self) -> None:
+        """Close the files that have lost their last name, once there may be many."""
+        self._unnamed = {file_id for file_id in self._unnamed if not self._has_name(file_id)}
+        if len(self._files) < self._sweep_at:
+            return
+        for file_id in self._files.keys() - self._unnamed:
+            if not self._has_name(file_id):
+                del self._files[file_id]
+                os.close(self._fds.pop(file_id))
+        self._sweep_at = max(MIN_FILES_TO_SWEEP, 2 * len(self._files))
+
+    def _has_name(self, file_id: FileId) -> bool:
+        return os.fstat(self._fds[file_id]).st_nlink > 0
+
+    def _assume_synced(self, cause: str, only: FileId = ALL_FILES) -> None:
+        """Make the current contents of the files durable, and blame `cause` where they were not."""
+        for file_id, path in self._list_files():
+            if only in (ALL_FILES, file_id) and self._open(file_id, path):
+                self._files[file_id].assume_synced(_read_snapshot(self._fds[file_id]), cause)
+
+    def _write_durable_files(self, files: list[tuple[FileId, str]], directory: Path) -> set[str]:
+        """Write the synced contents into a new tree, and return the causes of assumed syncs."""
+        causes: set[str] = set()
+        directory.mkdir()
+        for file_id, path in files:
+            file = self._files.get(file_id) or SyncedFile()
+            copy = directory / os.path.relpath(path, self._root)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(file.read_durable())
+            causes |= file.assumed_causes
+        return causes
+
+
+def _read_snapshot(fd: int, span: range | None = None) -> Snapshot:
+    """Read a whole file, or the pages that overlap `span`."""
+    size = os.fstat(fd).st_size
+    with open(fd, "rb", closefd=False) as file:
+        if span is None:
+            file.seek(0)
+            return Snapshot(size, 0, file.read())
+        start = min(span.start - span.start % PAGE_BYTES, size)
+        end = min(span.stop + -span.stop % PAGE_BYTES, size)
+        holes = tuple(_list_holes(fd, size))
+    return Snapshot(size, start, os.pread(fd, end - start, start), holes)
+
+
+def _list_holes(fd: int, size: int) -> Iterator[range]:
+    """Yield the ranges of a file that have not been written since they were added to it."""
+    offset = 0
+    while offset < size and (start := os.lseek(fd, offset, os.SEEK_HOLE)) < size:
+        try:
+            offset = os.lseek(fd, start, os.SEEK_DATA)
+        except OSError:  # No data follows.
+            offset = size
+        yield range(start, offset)
+
+
+def _allow_access(path: str, stack: ExitStack) -> None:
+    """Let the owner read and write a file until `stack` closes."""
+    if not os.access(path, os.R_OK | os.W_OK):
+        mode = os.stat(path).st_mode
+        os.chmod(path, mode | stat.S_IRUSR | stat.S_IWUSR)
+        stack.callback(os.chmod, path, mode)
+
+
+def _restore_contents(source: Path, target: Path) -> None:
+    """Overwrite a file in place, and keep its simulated timestamps."""
+    if not have_same_contents(source, target):
+        status = target.stat()
+        copy_file(source, target)
+        os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns))

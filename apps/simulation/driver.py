@@ -81,7 +81,7 @@ PACKAGES_COMPILED_MESSAGE = (
 OUTSIDE_WRITES_DIR = "outside-writes"  # In the run directory: files that programs wrote outside it.
 MAX_LISTED_FILES = 5  # In the note about files written outside {data}.
 # The entries that Weaklink itself creates in a node's directory.
-HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
+HARNESS_FILES = {"data", "data.old", "data.synced", "backup", "node.log", "clock", "disk"}
 CONTROLLER_MODULE = "weaklink.apps.simulation.controller"
 # The controller imports these up front instead of lazily, so that its fork server preloads them.
 PRELOADED_PACKAGES = (
@@ -579,11 +579,12 @@ class _ControllerSession:
 
     def _sync_disk(self, node: str) -> None:
         """Make all of a node's data survive a power loss."""
-        disk = self._simulator.hosts[node].disk
-        assert disk is not None
-        disk.sync()
+        if disk := self._simulator.hosts[node].disk:  # A node that has never started has none.
+            disk.sync()
 
-    def _apply_power_loss(self, node: str, torn: bool, tear_fraction: float) -> dict[str, int]:
+    def _apply_power_loss(
+        self, node: str, torn: bool, tear_fraction: float
+    ) -> tuple[dict[str, int], list[str]]:
         disk = self._simulator.hosts[node].disk
         assert disk is not None
         return disk.apply_power_loss(torn, tear_fraction)

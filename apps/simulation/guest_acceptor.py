@@ -157,6 +157,7 @@ class GuestAcceptor:
 
     def _attach(self, process: GuestProcess, connection: socket.socket) -> None:
         process.attach(connection)
+        process.host.collect_syncs()
         self._simulator.call_at(self._simulator.now, self._send_settings, process)
 
     def _send_settings(self, process: GuestProcess) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Protocol
 
 from weaklink.apps.codes import AppErrorCode, AppNoteCode
+from weaklink.apps.simulation.disk import DurabilityTracker, FileId
 from weaklink.apps.simulation.host import GuestProcess, SimulatorCore
 from weaklink.apps.simulation.network import LOOPBACK_LATENCY
 from weaklink.apps.simulation.scheduler import SeededScheduler
@@ -77,7 +78,10 @@ class GuestRequests:
             "quit": self._quit_debugger,
             "started": self._register_pid,
             "native library": self._register_native_library,
-            "sync": self._sync,
+            "begin sync": self._begin_sync,
+            "end sync": self._end_sync,
+            "begin blind spot": lambda process, cause: _get_disk(process).begin_blind_spot(cause),
+            "end blind spot": lambda process, cause: _get_disk(process).end_blind_spot(cause),
             "terminal": self._claim_terminal,
             "thread": self._thread_delay,
             "unsupported": self._reject_program,
@@ -192,10 +196,15 @@ class GuestRequests:
         process.kill_point = point
         simulator.call_at(simulator.now, simulator.kill, process)
 
-    def _sync(self, process: GuestProcess, path: str) -> None:
-        """Record that a process synced `path`, so that its data survives a power loss."""
-        if process.host.disk:
-            process.host.disk.sync(process.view.to_real_path(path))
+    def _begin_sync(
+        self, process: GuestProcess, file_id: FileId, fd: int, span: tuple[int, int] | None
+    ) -> int:
+        """Remember what a sync covers, and return the number with which the process ends it."""
+        path = process.locate_descriptor(fd)
+        return _get_disk(process).begin_sync(file_id, path, range(*span) if span else None)
+
+    def _end_sync(self, process: GuestProcess, number: int) -> None:
+        _get_disk(process).end_sync(number)
 
     def _wake_neighbors(self, process: GuestProcess) -> None:
         """Wake the other processes on the same host, so that they check their shared pipes."""
@@ -216,3 +225,9 @@ class GuestRequests:
 
     def _quit_debugger(self, process: GuestProcess) -> NoReturn:
         raise KeyboardInterrupt
+
+
+def _get_disk(process: GuestProcess) -> DurabilityTracker:
+    """Return the disk of a process that reports its syncs, as it does only if it has one."""
+    assert process.host.disk is not None
+    return process.host.disk

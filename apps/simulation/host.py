@@ -88,6 +88,11 @@ class VirtualHost:
         self.ports: dict[tuple[str, Any], BoundPort] = {}
         self.time_wait: dict[Any, tuple[Nanos, bool]] = {}
 
+    def collect_syncs(self) -> None:
+        """Apply the syncs that the shims have listed, because they could not ask the simulator."""
+        if self.disk:
+            self.disk.apply_listed_syncs()
+
     def to_local_time(self, now: Nanos) -> Nanos:
         """Convert a simulator time to this host's drifting clock."""
         return now * self.clock_rate // SECOND
@@ -260,6 +265,19 @@ class GuestProcess:
         Python as a child.
         """
         return self._guest_pid == self.launcher_pid
+
+    def locate_descriptor(self, fd: int) -> str:
+        """Return a path to a file that the interpreter has open, even if that has no name."""
+        return f"/proc/{self._guest_pid}/fd/{fd}"
+
+    def uses_io_uring(self) -> bool:
+        """Return whether the interpreter has mapped a ring, whose requests no shim can see."""
+        if self._guest_pidfd < 0 or not self._guest_pid:
+            return False
+        try:
+            return b"anon_inode:[io_uring]" in Path(f"/proc/{self._guest_pid}/maps").read_bytes()
+        except OSError:
+            return False
 
     def log_tail(self) -> str:
         """Return the last three lines of the process's log."""

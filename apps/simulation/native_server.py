@@ -27,7 +27,6 @@ from random import Random
 from typing import Any
 
 from weaklink.apps.codes import AppErrorCode
-from weaklink.apps.simulation.disk import DurabilityTracker
 from weaklink.apps.simulation.host import (
     PRIVATE_HOME_VAR,
     TURN_TIMEOUT_S,
@@ -52,9 +51,6 @@ SERVER_SHIM = Path(__file__).with_name("native") / "server_shim.c"
 # Each server gets one of these bounds on the steps between suspensions. 0 means no suspensions.
 MAX_STEPS_CHOICES = (0, 20_000, 2_000, 2_000)
 SUSPEND_DURATIONS = (1 * MS, 3 * MS, 10 * MS, 30 * MS, 100 * MS)
-# If this many files are synced together, sync all files. A real disk may also write back at any
-# time.
-SYNC_ALL_THRESHOLD = 20
 BUFFER_SIZE = 256 * 1024  # The server blocks when a client has this many unread bytes.
 READ_SIZE = 1 << 16
 # A server that wrote fewer bytes was not blocked on a full socket buffer. The kernel counts about
@@ -258,7 +254,6 @@ class NativeServer(GuestProcess):
         header = self._page.header
         header.wall_offset = self.host.start_time + self._clock_offset(now)
         header.now = now
-        header.track_syncs = self.host.disk is not None
         self._plan_suspension(now)
         self._fire_timers(now)
 
@@ -482,8 +477,7 @@ class NativeServer(GuestProcess):
             self._wake(runnable[index % len(runnable)])
             self._wait_for_quiescence()
         self._page.header.is_free = 1
-        if self.host.disk is not None:
-            self._record_syncs(self.host.disk)
+        self.host.collect_syncs()
 
     def _wait_for_quiescence(self) -> None:
         """Wait until all the server's threads are blocked, or it has exited.
@@ -519,17 +513,6 @@ class NativeServer(GuestProcess):
         self._wakeups = self._page.read_next_wakeups(self._quiescence.pids)
         if self._guest_pidfd < 0 and 1 in self._quiescence.pids:
             self._guest_pidfd = pidfd_open(self._quiescence.pids[1])
-
-    def _record_syncs(self, disk: DurabilityTracker) -> None:
-        """Tell `disk` which files the server has synced since the last call."""
-        if os.path.exists(list_path := f"{self._shim_dir}/synced"):
-            lines = [line.split(" ", 1) for line in Path(list_path).read_text().splitlines()]
-            os.unlink(list_path)
-            files = {(self.view.to_real_path(path), int(inode)) for inode, path in lines}
-            if len(files) < SYNC_ALL_THRESHOLD:
-                disk.sync_earlier(files)
-            else:
-                disk.sync()
 
     def _clock_offset(self, now: Nanos) -> Nanos:
         """Return the offset that clock faults have applied to the server's wall clock.

@@ -34,7 +34,7 @@ class PageHeader(ctypes.Structure):
 
     _fields_ = (
         *((name, ctypes.c_int64) for name in ("now", "wall_offset", "is_free", "used_slots")),
-        *((name, ctypes.c_int64) for name in ("track_syncs", "clock_reads", "steps", "suspend_ns")),
+        *((name, ctypes.c_int64) for name in ("clock_reads", "steps", "suspend_ns")),
         *((name, ctypes.c_int64) for name in ("binds", "has_options", "skips_turns")),
         ("sleeps", ctypes.c_int32),
     )

@@ -20,6 +20,7 @@ from typing import Any
 from weaklink.apps.codes import AppErrorCode, AppNoteCode
 from weaklink.apps.simulation import nondeterminism, seccomp
 from weaklink.apps.simulation.debug_session import DebugSession
+from weaklink.apps.simulation.disk import SYNC_LIST_VARIABLE
 from weaklink.apps.simulation.fork_server import GUEST_DIR, SIMULATOR_ENV_VAR
 from weaklink.apps.simulation.fs_isolation import FileSystemView
 from weaklink.apps.simulation.guest_acceptor import GuestAcceptor
@@ -243,6 +244,8 @@ class ProcessSimulator:
             SIMULATOR_ENV_VAR: address,
             MARK_VARIABLE: self._reaper.mark,
         }
+        if disk := process.host.disk:
+            environment[SYNC_LIST_VARIABLE] = self.view.to_guest_path(str(disk.sync_list))
 
         try:
             process.launch(command, environment, cwd, log_path, self.shim_path)
@@ -326,7 +329,12 @@ class ProcessSimulator:
         """Kill one process if it still runs, close its sockets, and notify its parent."""
         if self.processes.pop(process.sim_pid, None) is None:
             return
+        disk = process.host.disk
+        has_ring = disk is not None and process.uses_io_uring()
         process.kill_and_reap()
+        if disk and has_ring:
+            disk.end_blind_spot("io_uring")
+        process.host.collect_syncs()
         self.network.close_process_sockets(process)
         if process.script:
             self._wake_pipe_readers(process.host)
@@ -392,6 +400,7 @@ class ProcessSimulator:
             self._trace.update(marshal.dumps((self.now, process.sim_pid, traced), 2))
         process.send(process.host.to_local_time(self.now), events)
         self._serve_requests(process)
+        process.host.collect_syncs()
         if self._acceptor.pending:
             self._acceptor.accept_all()
 

@@ -1,7 +1,7 @@
 """The disk backend for simulated programs.
 
 The simulator tracks what they sync (see apps/simulation/disk.py). The node's processes
-read slow-disk and full-disk faults from the usual control file (see wal.py).
+read slow-disk and full-disk faults from the usual control file (see disk_control.py).
 """
 
 from __future__ import annotations
@@ -10,19 +10,28 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from weaklink.apps.simulation.backend.hosts import SimulatedHosts, call_simulator
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.nodes.member import ClusterMember
 from weaklink.harness.drivers.live.nodes.trigger_poller import FileStats
+from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.platforms.host import Host
 from weaklink.harness.drivers.live.programs.working_directories import (
     ChangeStorage,
     WorkingDirectories,
 )
+from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.actions import Nemesis
 
 
 class SimulatedProgramDisks(ExternalDisks):
     """The disks of simulated programs, to which the option `disk_backend` does not apply."""
+
+    def __init__(self, nemesis: Nemesis, options: LiveOptions) -> None:
+        super().__init__(nemesis, options)
+        self._unobserved: dict[NodeId, set[str]] = {}  # Why power failures have spared data.
 
     async def select_backend(self, hosts: Sequence[Host]) -> None:
         """Use the simulator's disks, if the plan has disk faults."""
@@ -42,7 +51,11 @@ class SimulatedProgramDisks(ExternalDisks):
                 raise error.with_context(f"node {member.name}", node=member.name) from None
         return ()
 
-    async def sync_data(self, member: ClusterMember, prefix: Sequence[str]) -> None:
+    async def sync_running_node(self, member: ClusterMember) -> None:
+        """Sync all files of a running node."""
+        await self.sync_mount(member)
+
+    async def sync_mount(self, member: ClusterMember) -> None:
         """Make the current contents of a node's data directory survive a power failure."""
         if self.backend:
             call_simulator("sync all", member.name)
@@ -51,8 +64,22 @@ class SimulatedProgramDisks(ExternalDisks):
         self, member: ClusterMember, *, torn: bool, fraction: float
     ) -> dict[str, int]:
         """Have the simulator revert the files of a stopped node to their last synced contents."""
-        lost: dict[str, int] = call_simulator("power loss", member.name, torn, fraction)
+        lost, causes = call_simulator("power loss", member.name, torn, fraction)
+        if causes:
+            self._unobserved.setdefault(member.name, set()).update(causes)
         return {"lost": lost.pop("files"), **lost}
+
+    def find_gaps(self) -> list[Gap]:
+        """Return a gap for each node that kept data because its syncs could not be seen."""
+        return [
+            Gap(
+                GapCode.DISK_NOT_OBSERVED,
+                f"power failures spared data of {node}, because the simulator cannot see the syncs "
+                f"of {sanitize_line(' or of '.join(sorted(causes)))}",
+                "Run the plan with `--driver live`.",
+            )
+            for node, causes in self._unobserved.items()
+        ]
 
 
 class SimulatedWorkingDirectories(WorkingDirectories):

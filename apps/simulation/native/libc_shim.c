@@ -4,15 +4,17 @@
  * The shim has little logic. Python (guest/weaklink_guest) sets the weaklink_* variables: the
  * time, and the control files of the node's clock and disk, which have the same format as on
  * live nodes. Calls that must block or notify the simulator are forwarded to libc_hooks.py.
- * Until Python has set the time, all calls are real. Raw system calls, except getrandom through
- * syscall(2), and writes through stdio are not intercepted. */
+ * Until Python has set the time, all calls but syncs are real. Raw system calls, except getrandom
+ * and syncs through syscall(2), and writes through stdio are not intercepted. */
 #define _GNU_SOURCE
+#include <aio.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <ifaddrs.h>
 #include <limits.h>
 #include <link.h>
+#include <linux/aio_abi.h>
 #include <net/if.h>
 #include <net/if_arp.h>
 #include <netdb.h>
@@ -32,8 +34,10 @@
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/sem.h>
+#include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
@@ -49,8 +53,8 @@ int64_t *weaklink_clock, *weaklink_disk; /* Mapped control files, or NULL. */
 
 /* The calls that are forwarded to Python, in the order of _HANDLERS in libc_hooks.py. Socket
  * calls return their result, or a negated errno. */
-enum { CALL_SLEEP, CALL_SYNC, CALL_MSYNC, CALL_KILL_POINT, CALL_FILE_CHANGED, CALL_WAIT_FOR_MUTEX,
-       CALL_WAIT_FOR_SHARED_LOCK, CALL_SPIN, CALL_HAS_REAL_CHILDREN,
+enum { CALL_SLEEP, CALL_SYNC, CALL_MSYNC, CALL_UNSEEN_SYNCS, CALL_KILL_POINT, CALL_FILE_CHANGED,
+       CALL_WAIT_FOR_MUTEX, CALL_WAIT_FOR_SHARED_LOCK, CALL_SPIN, CALL_HAS_REAL_CHILDREN,
        CALL_SOCKET, CALL_CONNECT, CALL_SEND, CALL_RECV, CALL_SHUTDOWN, CALL_POLL, CALL_CLOSE,
        CALL_GETSOCKOPT, CALL_SETSOCKOPT, CALL_GETSOCKNAME, CALL_GETPEERNAME, CALL_RESOLVE_HOST };
 long (*weaklink_callback)(int call_id, int fd, const void *data, long size, long extra);
@@ -852,9 +856,41 @@ static void after_change(const char *path, int fd, int is_new) {
 /* The instant before a sync is also a kill point, because it matters in a power failure. */
 void weaklink_before_sync(const char *path) { before_change(path, -1, 0); }
 
-static int sync_file(int call_id, int fd, const void *data) {
-    if (weaklink_now >= 0 && weaklink_callback) call_python(call_id, fd, data, 0, has_turn);
+enum { ALL_FILES = -1 }; /* In place of a descriptor. */
+
+static int is_attached(void) { return weaklink_now >= 0 && weaklink_callback; }
+
+/* List a sync for the simulator to read later (disk.py). Device and inode 0 mean all files. */
+void weaklink_list_sync(uint64_t device, uint64_t inode) {
+    const char *list = getenv("WEAKLINK_SYNCED");
+    int flags = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC;
+    int fd = list ? syscall(SYS_openat, AT_FDCWD, list, flags, 0600) : -1;
+    if (fd < 0) return;
+    dprintf(fd, "%ju %ju\n", (uintmax_t)device, (uintmax_t)inode);
+    syscall(SYS_close, fd);
+}
+
+/* Threads that C code has started cannot ask the simulator. Nor can a shell's commands, or an
+ * interpreter that is exiting, in which SQLite still moves its log into the database. */
+static int sync_file(int fd) {
+    struct stat file;
+    if (is_attached() && has_turn) call_python(CALL_SYNC, fd, NULL, 0, 0);
+    else if (fd == ALL_FILES) weaklink_list_sync(0, 0);
+    else if (!fstat(fd, &file) && S_ISREG(file.st_mode))
+        weaklink_list_sync(file.st_dev, file.st_ino);
     return 0;
+}
+
+static int is_synchronous(int fd) {
+    int mode = fcntl(fd, F_GETFL);
+    return mode >= 0 && mode & O_DSYNC;
+}
+
+/* Sync a file after a write, if its descriptor or the RWF_ flags say so. Return `size`. */
+static ssize_t sync_write(int fd, ssize_t size, int flags) {
+    if (size <= 0 || (is_attached() && !*weaklink_data_dir)) return size;
+    if (flags & (RWF_DSYNC | RWF_SYNC) || is_synchronous(fd)) sync_file(fd);
+    return size;
 }
 
 /* Set a file's timestamps from the node's simulated clock, because programs use them to detect
@@ -919,17 +955,15 @@ int open64(const char *path, int flags, ...) {
 }
 int open(const char *path, int flags, ...) __attribute__((alias("open64")));
 
-/* Update the timestamps and triggers after a write. With O_DSYNC, a write is also a sync. */
-static ssize_t after_write(int fd, ssize_t size) {
+/* Update the timestamps and triggers after a write, and sync it if it is synchronous. */
+static ssize_t after_write(int fd, ssize_t size, int flags) {
     struct stat file;
     if (has_turn && fd < FIRST_CHANNEL_FD) weaklink_read_streak = 0;
     log_working_thread(this_native_thread);
     if (size > 0 && fd > 2 && fd < FIRST_CHANNEL_FD && !fstat(fd, &file) && S_ISREG(file.st_mode))
         set_file_times(fd, NULL, NULL, 0);
     if (size > 0) after_change(NULL, fd, 0);
-    if (size > 0 && *weaklink_data_dir && fcntl(fd, F_GETFL) & O_DSYNC)
-        sync_file(CALL_SYNC, fd, NULL);
-    return size;
+    return sync_write(fd, size, flags);
 }
 
 static int is_simulated_socket(int fd);
@@ -938,19 +972,58 @@ static long socket_call(int call_id, int fd, const void *data, long size, long e
 ssize_t write(int fd, const void *buf, size_t size) {
     if (fd >= FIRST_CHANNEL_FD && has_turn) log_nondeterminism();
     if (is_simulated_socket(fd)) return socket_call(CALL_SEND, fd, buf, size, 0);
-    return before_change(NULL, fd, 1) ? after_write(fd, syscall(SYS_write, fd, buf, size)) : -1;
+    return before_change(NULL, fd, 1) ? after_write(fd, syscall(SYS_write, fd, buf, size), 0) : -1;
 }
 
 ssize_t pwrite64(int fd, const void *buf, size_t size, off64_t offset) {
     if (!before_change(NULL, fd, 1)) return -1;
-    return after_write(fd, syscall(SYS_pwrite64, fd, buf, size, offset));
+    return after_write(fd, syscall(SYS_pwrite64, fd, buf, size, offset), 0);
 }
 ssize_t pwrite(int fd, const void *buf, size_t size, off_t offset) {
     return pwrite64(fd, buf, size, offset);
 }
 
 ssize_t writev(int fd, const struct iovec *buf, int count) {
-    return before_change(NULL, fd, 1) ? after_write(fd, syscall(SYS_writev, fd, buf, count)) : -1;
+    if (!before_change(NULL, fd, 1)) return -1;
+    return after_write(fd, syscall(SYS_writev, fd, buf, count), 0);
+}
+
+static long (*get_real_syscall(void))(long, ...) {
+    static long (*real)(long, ...);
+    if (!real) real = dlsym(RTLD_NEXT, "syscall");
+    return real;
+}
+
+ssize_t pwritev64v2(int fd, const struct iovec *buf, int count, off64_t offset, int flags) {
+    if (!before_change(NULL, fd, 1)) return -1;
+    ssize_t size = get_real_syscall()(SYS_pwritev2, fd, buf, count, offset, 0L, flags);
+    return after_write(fd, size, flags);
+}
+ssize_t pwritev2(int fd, const struct iovec *buf, int count, off_t offset, int flags) {
+    return pwritev64v2(fd, buf, count, offset, flags);
+}
+ssize_t pwritev64(int fd, const struct iovec *buf, int count, off64_t offset) {
+    if (!before_change(NULL, fd, 1)) return -1;
+    return after_write(fd, syscall(SYS_pwritev, fd, buf, count, offset, 0L), 0);
+}
+ssize_t pwritev(int fd, const struct iovec *buf, int count, off_t offset) {
+    return pwritev64(fd, buf, count, offset);
+}
+
+ssize_t sendfile64(int fd, int source, off64_t *from, size_t size) {
+    return sync_write(fd, syscall(SYS_sendfile, fd, source, from, size), 0);
+}
+ssize_t sendfile(int fd, int source, off_t *from, size_t size) {
+    return sendfile64(fd, source, (off64_t *)from, size);
+}
+
+ssize_t copy_file_range(int source, off64_t *from, int fd, off64_t *to, size_t size,
+                        unsigned flags) {
+    return sync_write(fd, syscall(SYS_copy_file_range, source, from, fd, to, size, flags), 0);
+}
+
+ssize_t splice(int source, off64_t *from, int fd, off64_t *to, size_t size, unsigned flags) {
+    return sync_write(fd, syscall(SYS_splice, source, from, fd, to, size, flags), 0);
 }
 
 int ftruncate64(int fd, off64_t size) {
@@ -972,13 +1045,73 @@ int unlink(const char *path) {
     return before_change(path, -1, 0) ? syscall(SYS_unlinkat, AT_FDCWD, path, 0) : -1;
 }
 
-int fsync(int fd) { return sync_file(CALL_SYNC, fd, NULL); }
-int fdatasync(int fd) { return sync_file(CALL_SYNC, fd, NULL); }
-int syncfs(int fd) { return (void)fd, sync_file(CALL_SYNC, -1, NULL); }
-void sync(void) { sync_file(CALL_SYNC, -1, NULL); }
-int msync(void *address, size_t size, int flags) {
-    return (void)size, (void)flags, sync_file(CALL_MSYNC, -1, address);
+int fsync(int fd) { return fcntl(fd, F_GETFD) < 0 ? -1 : sync_file(fd); }
+int fdatasync(int fd) { return fsync(fd); }
+void sync(void) { sync_file(ALL_FILES); }
+
+/* The simulator mounts directories apart that would share a disk. So only a file system without
+ * storage, such as /proc, counts as another one. */
+int syncfs(int fd) {
+    struct statfs synced, data;
+    if (fstatfs(fd, &synced)) return -1;
+    int is_other = !synced.f_blocks && !statfs(weaklink_data_dir, &data) &&
+                   synced.f_type != data.f_type;
+    return is_other ? 0 : sync_file(ALL_FILES);
 }
+
+int msync(void *address, size_t size, int flags) {
+    if (!(flags & MS_SYNC) || !size) return 0;
+    if (is_attached()) call_python(CALL_MSYNC, -1, address, size, has_turn);
+    else weaklink_list_sync(0, 0);
+    return 0;
+}
+
+/* Submit one request of Linux's AIO. Without O_DIRECT, a write is in the file when that returns. */
+static int submit_request(aio_context_t context, struct iocb *request) {
+    int fd = request->aio_fildes, command = request->aio_lio_opcode, mode = fcntl(fd, F_GETFL);
+    int is_write = command == IOCB_CMD_PWRITE || command == IOCB_CMD_PWRITEV;
+    int is_direct = is_write && mode >= 0 && mode & O_DIRECT;
+    if (is_direct) fcntl(fd, F_SETFL, mode & ~O_DIRECT);
+    int is_submitted = get_real_syscall()(SYS_io_submit, context, 1L, &request) == 1;
+    if (is_direct) fcntl(fd, F_SETFL, mode);
+    if (!is_submitted) return 0;
+    if (is_write) sync_write(fd, 1, request->aio_rw_flags);
+    if (command == IOCB_CMD_FSYNC || command == IOCB_CMD_FDSYNC) fsync(fd);
+    return 1;
+}
+
+static long submit_requests(aio_context_t context, long count, struct iocb **requests) {
+    for (long i = 0; i < count; i++)
+        if (!submit_request(context, requests[i])) return i ? i : -1;
+    return count;
+}
+
+/* glibc's own writes and syncs bypass the shim. The simulator then keeps the node's data. */
+
+static void report_unseen_syncs(const char *cause) {
+    if (is_attached() && !in_callback) call_python(CALL_UNSEEN_SYNCS, -1, cause, 0, 0);
+}
+
+FILE *fdopen(int fd, const char *mode) {
+    static FILE *(*real)(int, const char *);
+    if (is_synchronous(fd)) report_unseen_syncs("a stdio stream with O_SYNC or O_DSYNC");
+    if (!real) real = dlsym(RTLD_NEXT, "fdopen");
+    return real(fd, mode);
+}
+
+#define POSIX_AIO(suffix) \
+    int aio_fsync##suffix(int operation, struct aiocb##suffix *request) { \
+        int (*real)(int, struct aiocb##suffix *) = dlsym(RTLD_NEXT, "aio_fsync" #suffix); \
+        report_unseen_syncs("POSIX AIO"); \
+        return real(operation, request); \
+    } \
+    int aio_write##suffix(struct aiocb##suffix *request) { \
+        int (*real)(struct aiocb##suffix *) = dlsym(RTLD_NEXT, "aio_write" #suffix); \
+        if (is_synchronous(request->aio_fildes)) report_unseen_syncs("POSIX AIO"); \
+        return real(request); \
+    }
+POSIX_AIO()
+POSIX_AIO(64)
 
 /* Deterministic system randomness (splitmix64) for C code, such as SQLite and Rust libraries. */
 
@@ -1000,17 +1133,24 @@ ssize_t getrandom(void *buf, size_t size, unsigned flags) {
 
 int getentropy(void *buf, size_t size) { return getrandom(buf, size, 0) < 0 ? -1 : 0; }
 
-/* DuckDB and older Rust libraries bypass the wrapper of getrandom. */
+/* DuckDB and older Rust libraries bypass the wrapper of getrandom, and AIO has no wrappers. */
 long syscall(long number, ...) {
-    static long (*real)(long, ...);
     long arg[6];
     va_list args;
     va_start(args, number);
     for (int i = 0; i < 6; i++) arg[i] = va_arg(args, long);
     va_end(args);
     if (number == SYS_getrandom && has_turn) return getrandom((void *)arg[0], arg[1], arg[2]);
-    if (!real) real = dlsym(RTLD_NEXT, "syscall");
-    return real(number, arg[0], arg[1], arg[2], arg[3], arg[4], arg[5]);
+    switch (number) {
+    case SYS_fsync:
+    case SYS_fdatasync: return fsync(arg[0]);
+    case SYS_syncfs: return syncfs(arg[0]);
+    case SYS_sync: return sync(), 0;
+    case SYS_msync: return msync((void *)arg[0], arg[1], arg[2]);
+    case SYS_pwritev2: return pwritev2(arg[0], (void *)arg[1], arg[2], arg[3], arg[5]);
+    case SYS_io_submit: return submit_requests(arg[0], arg[1], (void *)arg[2]);
+    }
+    return get_real_syscall()(number, arg[0], arg[1], arg[2], arg[3], arg[4], arg[5]);
 }
 
 /* glibc's versions make the system call directly. */

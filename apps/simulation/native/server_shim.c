@@ -49,7 +49,6 @@ static struct page {
     volatile int64_t now, wall_offset; /* Simulated time, and the wall clock's offset. */
     volatile int64_t is_free;   /* The next process to wake needs no turn. */
     volatile int64_t used_slots;      /* The number of slots in use. */
-    volatile int64_t track_syncs;   /* Whether to list synced files. */
     volatile int64_t clock_reads;     /* Reads of the wall clock. */
     volatile int64_t steps;     /* Steps until a process is suspended. 0: never. */
     volatile int64_t suspend_ns;      /* The length of that suspension. */
@@ -60,6 +59,7 @@ static struct page {
     struct { volatile int64_t pid, wake_at, alarm_at, wants_turn; } slots[SLOT_COUNT];
 } *page;
 static char shim_dir[PATH_MAX];
+static char sync_list[PATH_MAX]; /* Empty unless the plan has disk faults. */
 static int slot_index, slot_pid; /* This process's slot, and the PID that claimed it. */
 static uint64_t rng_state;
 static __thread int in_request; /* It is processing a request, and has the turn. */
@@ -72,6 +72,7 @@ __attribute__((constructor)) static void initialize(void) {
     char path[PATH_MAX + 8];
     if (!directory) return;
     strncpy(shim_dir, directory, sizeof shim_dir - 1); /* Redis overwrites its environment. */
+    strncpy(sync_list, getenv("WEAKLINK_SYNCED") ?: "", sizeof sync_list - 1);
     if (parent && getppid() == atoi(parent)) prctl(PR_SET_PDEATHSIG, SIGKILL);
     snprintf(path, sizeof path, "%s/page", shim_dir);
     int fd = open(path, O_RDWR | O_CLOEXEC);
@@ -383,29 +384,34 @@ FOPEN(fopen)
 FOPEN(fopen64)
 
 /* Files. Written data survives a kill. Synced files are listed for the simulator, which
- * preserves them in a power failure. It reads the list when the server is idle, so each line has
- * the inode as well as the path: the file may have been renamed by then. */
+ * preserves them in a power failure (disk.py). It reads the list when the server is idle. */
 
-int fsync(int fd) {
-    char link[40], line[PATH_MAX + 32], list[PATH_MAX + 8];
-    struct stat status;
-    if (!page) return syscall(SYS_fsync, fd);
-    if (!page->track_syncs) return 0;
-    if (fstat(fd, &status)) return -1;
-    int start = sprintf(line, "%ju ", (uintmax_t)status.st_ino);
-    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    ssize_t size = readlink(link, line + start, PATH_MAX);
-    snprintf(list, sizeof list, "%s/synced", shim_dir);
-    int list_fd = open(list, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-    if (size < 0 || list_fd < 0) return -1;
-    size += start;
-    line[size++] = '\n';
-    int failed = write(list_fd, line, size) != size;
+/* List a file by its device and inode, or all files if `fd` is -1. */
+static int list_sync(int fd) {
+    struct stat file = {0};
+    if (!*sync_list) return 0;
+    if (fd != -1 && fstat(fd, &file)) return -1;
+    if (S_ISDIR(file.st_mode)) return 0;
+    int list_fd = open(sync_list, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    if (list_fd < 0) return -1;
+    int size = dprintf(list_fd, "%ju %ju\n", (uintmax_t)file.st_dev, (uintmax_t)file.st_ino);
     close(list_fd);
-    return -failed;
+    return size < 0 ? -1 : 0;
 }
 
+int fsync(int fd) { return page ? list_sync(fd) : syscall(SYS_fsync, fd); }
 int fdatasync(int fd) { return fsync(fd); }
+int syncfs(int fd) { return page ? list_sync(-1) : syscall(SYS_syncfs, fd); }
+
+/* PostgreSQL writes its log this way with the `wal_sync_method` open_sync or open_datasync. */
+ssize_t pwrite64(int fd, const void *buf, size_t size, off64_t offset) {
+    ssize_t written = syscall(SYS_pwrite64, fd, buf, size, offset);
+    int is_synchronous = written > 0 && *sync_list && fcntl(fd, F_GETFL) & O_DSYNC;
+    return is_synchronous && list_sync(fd) ? -1 : written;
+}
+ssize_t pwrite(int fd, const void *buf, size_t size, off_t offset) {
+    return pwrite64(fd, buf, size, offset);
+}
 
 /* Shared memory objects are in the shim's directory, so they are removed with the simulation. */
 static void shm_path(char *path, const char *name) {

@@ -53,7 +53,7 @@ class LiveOptions(SshOptions):
         cooldown: How long the nodes keep running after the clients have finished.
         network_backend: How a live run injects network faults.
         disk_backend: How a live run injects disk faults into external programs.
-        sync_after_setup: Whether a live run syncs the files of external programs once they are all
+        sync_after_setup: Whether a run syncs the files of external programs once they are all
             ready, so that a power failure does not lose what they wrote during their first start.
         strict_directories: Whether a power failure of an external program also undoes the
             creations, renames and deletions in directories that it has not synced, as POSIX allows.

@@ -7,8 +7,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.plan.migration.tree_edits import add_defaults, find_name, list_children
+from weaklink.harness.plan.migration.tree_edits import (
+    add_defaults,
+    find_name,
+    get_name,
+    list_children,
+)
 from weaklink.harness.plan.yaml_source import PlanNode, build_tree
+from weaklink.nemesis.catalog import LOSE_UNSYNCED, TORN_WRITE
 
 # None of these demands more of a system than today's default does. See `omit_former_defaults`.
 _WORKLOAD_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
@@ -29,6 +35,16 @@ def migrate_from_format_2(tree: PlanNode, run_dir: Path) -> None:
     system = tree.child("system")
     if system and (not system.child("name") or find_name(tree, "system") in _PROGRAM_SYSTEMS):
         _keep_working_directories(system)
+        if _simulates_power_failures(tree):  # Only live runs synced the files of the first start.
+            add_defaults(tree, "driver_options", {"sync_after_setup": False})
+
+
+def _simulates_power_failures(tree: PlanNode) -> bool:
+    driver = tree.child("driver")
+    faults = list_children(tree, "nemesis")
+    names = {get_name(fault, key) for fault in faults for key in ("fault", "effect")}
+    has_power_failure = not names.isdisjoint({LOSE_UNSYNCED.name, TORN_WRITE.name, "power-loss"})
+    return has_power_failure and driver is not None and driver.value == "sim"
 
 
 def add_former_directories(system_options: Mapping[str, Any]) -> Any:

@@ -43,32 +43,41 @@ def _sleep(fd: int, data: int, duration_ns: int, extra: int) -> None:
     _last_sleep_end[threads.current] = clock.now()
 
 
-def _sync(fd: int, data: int, size: int, is_python_thread: int) -> None:
-    """Handle an fsync of `fd` from C code."""
-    _sync_file(disks.fd_path(fd), is_python_thread)
+def _sync(fd: int, *_: int) -> None:
+    """Handle a sync from C code: of all files if `fd` is -1, or else of that file."""
+    if fd < 0:
+        disks.sync_file("", disks.ALL_FILES, threads.block_process)
+    else:
+        disks.sync_file(disks.fd_path(fd), disks.describe_file(fd), threads.block_process)
 
 
 def _msync(fd: int, address: int, size: int, is_python_thread: int) -> None:
-    """Handle msync(2) from C code by syncing the file that is mapped at `address`."""
-    with open("/proc/self/maps", encoding="utf-8") as maps:
-        for line in maps:
-            address_range, *_, file = line.rstrip("\n").split(maxsplit=5)
-            low, high = (int(end, 16) for end in address_range.split("-"))
-            if low <= address < high:
-                _sync_file(file, is_python_thread)
+    """Handle msync(2) with MS_SYNC, by syncing the parts of files that are shared in its range."""
+    with open("/proc/self/maps", "rb") as maps:
+        lines = os.fsdecode(maps.read()).splitlines()
+    for line in lines:
+        address_range, permissions, offset, device, inode, *name = line.split(maxsplit=5)
+        low, high = (int(end, 16) for end in address_range.split("-"))
+        if high <= address or address + size <= low or not permissions.endswith("s"):
+            continue
+        path = "".join(name)
+        try:  # On Btrfs and overlays, the listed device is not the one that `stat` reports.
+            status = os.lstat(path)
+            file_id = (status.st_dev, status.st_ino)
+        except OSError:
+            major, minor = (int(number, 16) for number in device.split(":"))
+            file_id = (os.makedev(major, minor), int(inode))
+        shift = int(offset, 16) - low
+        span = (max(low, address) + shift, min(high, address + size) + shift)
+        if is_python_thread:
+            disks.sync_file(path, (file_id, -1, span), threads.block_process)
+        else:  # A thread that C code has started has no turns, so its sync takes no time.
+            clock.shim.weaklink_list_sync(*map(ctypes.c_uint64, file_id))
 
 
-def _sync_file(file: str, is_python_thread: int) -> None:
-    """Simulate an fsync of `file` that was called from C code.
-
-    If the calling thread was started by Python, the sync takes simulated time. If the thread was
-    started by C code, the sync is instantaneous.
-    """
-    if is_python_thread:
-        disks.sync_file(file, threads.block_process)
-    elif channel.settings["is_kept"]:
-        # A thread that C code started has no turns, so the sync goes out with the next frame.
-        channel.outbox.append(("sync", file))
+def _report_unseen_syncs(fd: int, cause: int, size: int, extra: int) -> None:
+    """Report that C code has begun to use an interface whose syncs the shim cannot see."""
+    disks.begin_blind_spot(ctypes.string_at(cause).decode())
 
 
 def _on_kill_point(*_: int) -> None:
@@ -217,8 +226,8 @@ def _resolve_host(fd: int, data: int, size: int, capacity: int) -> None:
 
 
 _HANDLERS: "tuple[Callable[..., int | None], ...]" = (  # In the order of the enum in libc_shim.c.
-    _sleep, _sync, _msync, _on_kill_point, _on_file_changed, _wait_for_mutex,
-    _wait_for_shared_lock, _record_spin, _has_real_children,
+    _sleep, _sync, _msync, _report_unseen_syncs, _on_kill_point, _on_file_changed,
+    _wait_for_mutex, _wait_for_shared_lock, _record_spin, _has_real_children,
     _socket, _connect, _send, _recv, _shutdown, _poll, _close,
     _getsockopt, _setsockopt, _getsockname, _getpeername, _resolve_host,
 )  # fmt: skip

@@ -18,7 +18,7 @@ import site
 import time
 from contextlib import suppress
 
-from weaklink_guest import channel, clock, files, libc_hooks, signals, sockets, threads
+from weaklink_guest import channel, clock, disks, files, libc_hooks, signals, sockets, threads
 from weaklink_guest.patching import patch
 
 TYPE_CHECKING = False
@@ -40,6 +40,7 @@ _fork_exec = _posixsubprocess.fork_exec
 SYS_PIDFD_OPEN = 434  # conda's Python has no wrapper for this system call.
 INHERITED_SOCKETS_VAR = "WEAKLINK_SOCKETS"
 PRELOAD_VAR = "LD_PRELOAD"
+SYNC_LIST_VAR = "WEAKLINK_SYNCED"
 MARK_VAR = "WEAKLINK_NODE"  # Its random value lets the reaper find the processes of a run.
 GUEST_DIR = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
@@ -51,7 +52,7 @@ HELPER_PIPE_BYTES = 1 << 20
 F_SETPIPE_SZ = 1031
 HELPER_TIMEOUT_MS = 30_000
 # Environment variables that real children must not inherit.
-SIMULATOR_VARS = (channel.SIMULATOR_ENV_VAR, INHERITED_SOCKETS_VAR, PRELOAD_VAR)
+SIMULATOR_VARS = (channel.SIMULATOR_ENV_VAR, INHERITED_SOCKETS_VAR, PRELOAD_VAR, SYNC_LIST_VAR)
 
 _simulator_env: dict[str, str] = {}  # The original values of SIMULATOR_VARS.
 _mark_env: dict[str, str] = {}  # MARK_VAR, if it is hidden from the program.
@@ -84,6 +85,8 @@ def initialize() -> None:
     _simulator_env.update(
         {name: os.environ.pop(name) for name in SIMULATOR_VARS if name in os.environ}
     )
+    if SYNC_LIST_VAR in _simulator_env:  # The shim needs it while the interpreter exits.
+        os.putenv(SYNC_LIST_VAR, _simulator_env[SYNC_LIST_VAR])
     if channel.settings["is_scheduled"] and MARK_VAR in os.environ:  # The controller needs it.
         _mark_env[MARK_VAR] = os.environ.pop(MARK_VAR)
         os.putenv(MARK_VAR, _mark_env[MARK_VAR])  # Children still inherit it.
@@ -213,6 +216,8 @@ def _register_real_child(
     program = os.path.basename(os.fsdecode(path))
     _real_children[pid] = (program, pidfd)
     files.real_child_fds.add(pidfd)
+    if program not in STDLIB_HELPERS:
+        disks.begin_blind_spot(f"the child process {program}")
     if program in STDLIB_HELPERS and pipe_in < 0:
         with suppress(OSError):  # There may be no such pipe.
             fcntl.fcntl(pipe_out, F_SETPIPE_SZ, HELPER_PIPE_BYTES)
@@ -341,6 +346,8 @@ def _on_real_child_exit(pid: int, status: int) -> None:
     """Stop tracking an unsimulated child that has exited with the wait status `status`."""
     program, pidfd = _real_children.pop(pid)
     files.close(pidfd)
+    if program not in STDLIB_HELPERS:
+        disks.end_blind_spot(f"the child process {program}")
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:
         channel.outbox.append(("real socket", program))
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import platform
 import shutil
 import sqlite3
 import sys
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -12,9 +15,11 @@ from typing import Any
 import pytest
 
 import weaklink
+from tests.support.conformance.durability import EXPECTED_OUTCOMES, measure_outcomes
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
-from weaklink.apps.simulation.disk import DurabilityTracker
+from tests.support.suites_plugin import list_variant_params
+from weaklink.apps.simulation.disk import MIN_FILES_TO_SWEEP, DurabilityTracker, FileId
 from weaklink.apps.simulation.simulator import ProcessSimulator
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.build.build import load_plan
@@ -39,68 +44,203 @@ def read_files(directory: Path) -> dict[str, str]:
     return {str(path.relative_to(directory)): path.read_text() for path in files}
 
 
-def test_power_failure_keeps_synced_data_and_directory_entries(data_dir: Path) -> None:
-    disk = DurabilityTracker(data_dir)
-    (data_dir / "old").write_text("old")
-    (data_dir / "log").write_text("one ")
-    # This also makes the directory entry of "old" durable, but not its contents.
-    disk.sync(str(data_dir / "log"))
-    (data_dir / "log").write_text("one two ")
-    (data_dir / "new").write_text("new")
-    (data_dir / "old").rename(data_dir / "moved")
-    lost = disk.apply_power_loss(torn=False, tear_fraction=0)
-    assert read_files(data_dir) == {"old": "", "log": "one "}
-    assert lost == {"files": 3, "bytes": 10}  # log, new and moved
-
-    (data_dir / "log").unlink()
-    # The unsynced removal is undone.
-    assert disk.apply_power_loss(torn=False, tear_fraction=0) == {"files": 1, "bytes": 0}
-    assert read_files(data_dir) == {"old": "", "log": "one "}
-    disk.close()
+def identify(path: Path) -> FileId:
+    status = path.stat()
+    return status.st_dev, status.st_ino
 
 
-def test_replaced_file_is_the_old_one_or_the_new_one(data_dir: Path) -> None:
-    disk = DurabilityTracker(data_dir)
+@pytest.fixture
+def disk(data_dir: Path) -> Iterator[DurabilityTracker]:
+    with closing(DurabilityTracker(data_dir)) as tracker:
+        yield tracker
 
-    def replace_atomically(text: str) -> None:
-        (data_dir / "half").write_text(text)
-        disk.sync(str(data_dir / "half"))
-        (data_dir / "half").rename(data_dir / "whole")
 
+def test_power_failure_keeps_names_links_and_modes(disk: DurabilityTracker, data_dir: Path) -> None:
+    log = data_dir / "log"
+    (data_dir / "deleted").write_text("deleted")
+    log.write_text("one ")
+    disk.sync()
+    log.write_text("one two ")
+    log.chmod(0o200)
+    (data_dir / "deleted").unlink()
     (data_dir / "inner").mkdir()
-    (data_dir / "inner" / "link").symlink_to("../whole")
+    (data_dir / "inner/new").write_text("new")
     (data_dir / "there").symlink_to("inner")
-    replace_atomically("first")
-    disk.sync(str(data_dir))
-    replace_atomically("second")
-    (data_dir / "other").write_text("")  # Must not reuse the inode of the replaced file.
-    disk.apply_power_loss(torn=False, tear_fraction=0)
+    (data_dir / "alias").hardlink_to(log)
+    moved = log.rename(data_dir / "moved")
+    assert disk.apply_power_loss(torn=False, tear_fraction=0) == ({"files": 3, "bytes": 11}, [])
+    assert moved.stat().st_mode & 0o777 == 0o200 and moved.samefile(data_dir / "alias")
+    moved.chmod(0o600)
+    assert read_files(data_dir) == {"moved": "one ", "alias": "one ", "inner/new": ""}
     assert (data_dir / "there").readlink() == Path("inner")
-    assert read_files(data_dir) == {"whole": "first", "half": "second", "inner/link": "first"}
-    disk.close()
 
 
-def test_torn_file_ends_at_a_sector_boundary(data_dir: Path) -> None:
-    disk = DurabilityTracker(data_dir)
+def test_replaced_files_are_forgotten_and_their_inodes_start_empty(
+    disk: DurabilityTracker, data_dir: Path
+) -> None:
+    open_files = len(os.listdir("/proc/self/fd"))
+    for number in range(100):
+        (data_dir / "half").write_text(str(number))
+        disk.sync(identify(data_dir / "half"))
+        (data_dir / "half").rename(data_dir / "whole")
+    assert len(os.listdir("/proc/self/fd")) <= open_files + MIN_FILES_TO_SWEEP
+    (data_dir / "other").write_text("other")
+    disk.apply_power_loss(torn=False, tear_fraction=0)
+    assert read_files(data_dir) == {"whole": "99", "other": ""}
+
+
+@pytest.mark.parametrize(
+    ("ended", "expected"),
+    [("", ""), ("0", "a"), ("1", "b"), ("01", "b"), ("10", "b"), ("02", "c"), ("20", "c")],
+)
+def test_sync_stores_what_preceded_it_and_never_undoes_a_later_one(
+    ended: str, expected: str, disk: DurabilityTracker, data_dir: Path
+) -> None:
+    log = data_dir / "log"
+    numbers = []
+    for text, span in (("a", None), ("b", None), ("c", range(1))):
+        log.write_text(text + "x" * 5000)
+        numbers.append(disk.begin_sync(identify(log), span=span))
+    log.write_text("d" + "x" * 5000)
+    for index in ended:
+        disk.end_sync(numbers[int(index)])
+    disk.apply_power_loss(torn=False, tear_fraction=0)
+    assert log.read_text() == (expected and expected + "x" * 5000)
+
+
+def test_sync_of_a_range_also_stores_a_truncation(disk: DurabilityTracker, data_dir: Path) -> None:
+    log = data_dir / "log"
+    log.write_text("a" * 20_000)
+    disk.sync()
+    log.write_text("b")
+    os.truncate(log, 10_000)
+    disk.sync(identify(log), span=range(1))
+    disk.apply_power_loss(torn=False, tear_fraction=0)
+    assert log.read_text() == "b".ljust(10_000, "\0")
+
+
+def test_torn_file_ends_at_a_sector_boundary(disk: DurabilityTracker, data_dir: Path) -> None:
     (data_dir / "log").write_text("a" * 100)
     disk.sync()
     (data_dir / "log").write_text("a" * 100 + "b" * 2000)
-    assert disk.apply_power_loss(torn=True, tear_fraction=0.5) == {
-        "files": 1,
-        "bytes": 564,
-        "torn": 1,
-    }
+    counts, _ = disk.apply_power_loss(torn=True, tear_fraction=0.5)
+    assert counts == {"files": 1, "bytes": 564, "torn": 1}
     assert read_files(data_dir) == {"log": "a" * 100 + "b" * 1436}
-    disk.close()
+
+
+@needs_cc
+def test_power_failure_follows_the_table(tmp_path: Path) -> None:
+    assert measure_outcomes(tmp_path, "sim", sync_after_setup=False) == EXPECTED_OUTCOMES
+
+
+def cut_power_after(directory: Path, command: list[str], changes: int = 0) -> list[str]:
+    """Run a command in `directory`/data, cut the power, and return why data was kept unsynced.
+
+    The command runs to its end, or is killed just before the file change `changes` after 0.5 s.
+    """
+    data_dir = directory / "data"
+    data_dir.mkdir(parents=True)
+    with closing(ProcessSimulator(1, ["n1"])) as world:
+        host = world.hosts["n1"]
+        host.node_dir = str(directory)
+        host.disk = DurabilityTracker(data_dir)
+        environment = {"PATH": os.defpath}
+        log = str(directory / "log")
+        process = world.start("n1", command, environment, cwd=str(data_dir), log_path=log)
+        if changes:
+            world.call_at(10**9 // 2, world.deliver, process, [("doom", changes)])
+        world.on_process_exit = lambda ended: setattr(world, "should_stop", True)
+        world.run()
+        assert changes or process.exit_code == 0, process.log_tail()
+        return host.disk.apply_power_loss(torn=False, tear_fraction=0)[1]
+
+
+PRELUDE = """
+import ctypes, os, subprocess
+libc = ctypes.CDLL(None)
+def write(name, flags=0):
+    fd = os.open(name, os.O_WRONLY | os.O_CREAT | flags)
+    os.write(fd, b"data")
+    return fd
+"""
+SYS_FSYNC = {"x86_64": 74, "aarch64": 82}.get(platform.machine())
+STDIO_WRITE = """
+libc.fdopen.restype = ctypes.c_void_p
+stream = ctypes.c_void_p(libc.fdopen(os.open("a", os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b"w"))
+libc.fputs(b"data", stream)
+libc.fclose(stream)
+"""
+NATIVE_THREAD_SYNC = """
+thread = ctypes.c_ulong()
+libc.pthread_create(ctypes.byref(thread), None, libc.fsync, ctypes.c_void_p(write("a")))
+libc.pthread_join(thread, None)
+write("b")
+"""
+POSIX_AIO_SYNC = """
+request = (ctypes.c_int * 64)(write("a"))
+assert libc.aio_fsync(os.O_SYNC, request) == 0
+"""
+
+
+@needs_cc
+@pytest.mark.parametrize(
+    ("code", "kept", "causes"),
+    [
+        (f"libc.syscall({SYS_FSYNC}, write('a')); write('b')", "a", []),
+        ("write('a', os.O_DSYNC | os.O_APPEND); write('b')", "a", []),
+        ("os.fsync(write('../a')); os.rename('../a', 'a'); write('b')", "a", []),
+        ("subprocess.run(['true']); write('a')", "", []),
+        ("fd = write('a'); subprocess.run(['true']); os.fsync(fd)", "a", []),
+        ("write('a'); subprocess.run(['sync', 'a']); write('b')", "a", ["the child process sync"]),
+        (NATIVE_THREAD_SYNC, "a", []),
+        (STDIO_WRITE, "a", ["a stdio stream with O_SYNC or O_DSYNC"]),
+        (POSIX_AIO_SYNC, "a", ["POSIX AIO"]),
+    ],
+)
+def test_data_survives_if_it_was_synced_or_if_a_cause_is_named(
+    code: str, kept: str, causes: list[str], tmp_path: Path
+) -> None:
+    assert cut_power_after(tmp_path, [sys.executable, "-c", PRELUDE + code]) == causes
+    files = read_files(tmp_path / "data")
+    assert files == {name: "data" if name in kept else "" for name in files} and "a" in files
+
+
+RING_USER = """
+import mmap, time
+ring = libc.syscall(425, 1, ctypes.create_string_buffer(120))  # io_uring_setup
+if ring < 0:
+    print("no io_uring", flush=True)
+else:
+    queue = mmap.mmap(ring, 64)
+fd = write("a")
+time.sleep(1)
+os.fsync(fd)
+"""
+
+
+@needs_cc
+def test_data_of_a_process_with_io_uring_is_kept(tmp_path: Path) -> None:
+    causes = cut_power_after(tmp_path, [sys.executable, "-c", PRELUDE + RING_USER], changes=1)
+    if "no io_uring" in (tmp_path / "log").read_text():
+        pytest.skip("needs io_uring")
+    assert causes == ["io_uring"] and read_files(tmp_path / "data") == {"a": "data"}
+
+
+@needs_cc
+def test_syncs_of_a_launch_script_count(tmp_path: Path) -> None:
+    python = f"{sys.executable} -c \"open('a', 'a').write('late')\""
+    script = f"echo a >a; sync a; echo b | dd of=b oflag=dsync; echo c >c; {python}"
+    assert cut_power_after(tmp_path, ["sh", "-c", script]) == []
+    assert read_files(tmp_path / "data") == {"a": "a\n", "b": "b\n", "c": ""}
 
 
 SQLITE_COMMIT_LOOP = """
 import sqlite3, sys, time
-store = sqlite3.connect(sys.argv[1], isolation_level=None)
-store.execute(f"pragma journal_mode={sys.argv[2]}")
-store.execute(f"pragma synchronous={sys.argv[3]}")
+store = sqlite3.connect("store", isolation_level=None)
+store.execute(f"pragma journal_mode={sys.argv[1]}")
 store.execute("create table t (x)")
-while True:
+store.execute(f"pragma synchronous={sys.argv[2]}")
+for _ in range(60):
     store.execute("insert into t values (1)")
     print("committed", flush=True)
     time.sleep(0.01)
@@ -108,44 +248,80 @@ while True:
 
 
 def count_lost_commits(directory: Path, mode: str, synchronous: str, changes: int) -> int:
-    """Return how many commits SQLite loses if power fails just before file change `changes`.
-
-    File changes are counted from 0.5 s into the run.
-    """
-    (directory / "data").mkdir(parents=True)
-    store = directory / "data" / "store"
-    log = directory / "log"
-    world = ProcessSimulator(1, ["n1"])
-    host = world.hosts["n1"]
-    host.node_dir = str(directory)
-    host.disk = DurabilityTracker(directory / "data")
-    try:
-        command = [sys.executable, "-c", SQLITE_COMMIT_LOOP, str(store), mode, synchronous]
-        process = world.start("n1", command, {}, log_path=str(log))
-        world.call_at(10**9 // 2, world.deliver, process, [("doom", changes)])
-        world.on_process_exit = lambda ended: setattr(world, "should_stop", True)
-        world.run()
-        host.disk.apply_power_loss(torn=False, tear_fraction=0)
-    finally:
-        world.close()
-    with closing(sqlite3.connect(store)) as connection:
+    command = [sys.executable, "-c", SQLITE_COMMIT_LOOP, mode, synchronous]
+    assert cut_power_after(directory, command, changes) == []
+    with closing(sqlite3.connect(directory / "data/store")) as connection:
         (count,) = connection.execute("select count(*) from t").fetchone()
-    return len(log.read_text().split()) - int(count)
+    return max(0, len((directory / "log").read_text().split()) - int(count))
 
 
 @needs_cc
-@pytest.mark.real
-def test_sqlite_durability_under_power_failure_matches_its_mode(tmp_path: Path) -> None:
-    def loss_counts(mode: str, synchronous: str) -> set[int]:
-        crash_points = range(1, 10, 2)
-        return {
-            count_lost_commits(tmp_path / f"{mode}{synchronous}{n}", mode, synchronous, n)
-            for n in crash_points
-        }
+@pytest.mark.parametrize(
+    "mode",
+    list_variant_params(["delete", "truncate", "persist", "wal", "memory", "off"], slow=["delete"]),
+)
+def test_sqlite_loses_commits_only_if_it_does_not_sync(mode: str, tmp_path: Path) -> None:
+    for changes in (1, 8, 12, 15):
+        assert count_lost_commits(tmp_path / str(changes), mode, "full", changes) == 0
+    assert count_lost_commits(tmp_path / "off", mode, "off", 1) > 0
 
-    assert loss_counts("wal", "full") == loss_counts("delete", "extra") == {0}
-    # In this mode a commit is the removal of the journal, which is not synced.
-    assert loss_counts("delete", "full") == {0, 1}
+
+@needs_cc
+def test_checkpoint_of_an_exiting_interpreter_is_durable(tmp_path: Path) -> None:
+    assert count_lost_commits(tmp_path, "wal", "full", changes=0) == 0
+    assert not (tmp_path / "data/store-wal").exists()
+
+
+RESTARTING_SERVER = """
+import os, subprocess, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+_, port, data, syncer = sys.argv
+if not os.path.exists(f"{data}/log"):
+    open(f"{data}/identity", "w").write("n1")
+assert open(f"{data}/identity").read() == "n1"
+log = open(f"{data}/log", "a+b", buffering=0)
+
+class Handler(BaseHTTPRequestHandler):
+    def do_PUT(self):
+        log.write(self.path[1:].encode() + b" ")
+        if syncer == "child":
+            subprocess.run(["sync", log.name], check=True)
+        else:
+            os.fsync(log)
+        self.do_GET()
+
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b"[%s]" % b",".join(open(log.name, "rb").read().split()))
+
+HTTPServer(("", int(port)), Handler).serve_forever()
+"""
+
+
+@needs_cc
+@pytest.mark.parametrize(("syncer", "gaps"), [("self", []), ("child", ["disk-not-observed"])])
+def test_first_start_is_durable_and_an_unseen_sync_is_a_gap(
+    syncer: str, gaps: list[str], tmp_path: Path
+) -> None:
+    (tmp_path / "server.py").write_text(RESTARTING_SERVER)
+    plan = {
+        "system": {
+            "command": [sys.executable, str(tmp_path / "server.py"), "{client}", "{data}", syncer],
+            "client": {"http": {"add": {"put": "/{value}"}, "elements": {"get": "/"}}},
+        },
+        "driver": "sim",
+        "nodes": 1,
+        "workload": "set",
+        "nemesis": [{"fault": "lose-unsynced", "at": "1s", "duration": "100ms"}],
+        "time_limit": "3s",
+        "rate": 30,
+        "seed": 1,
+        "thresholds": {"min_ok_ops_during_faults": 0},
+    }
+    result = run_plan(load_plan(plan), RunOptions(results_dir=tmp_path / "results"))
+    assert [gap.code for check in result.results.values() for gap in check.gaps] == gaps
+    assert result.exit_code == (EXIT_UNKNOWN if gaps else EXIT_OK), result.summary
 
 
 def run_kvd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, *faults: str) -> Any:

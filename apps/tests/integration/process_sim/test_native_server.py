@@ -167,7 +167,9 @@ def test_turn_lasts_until_the_work_that_a_server_delegated_is_done(
 
 @pytest.mark.needs("simulated C code and databases")
 def test_file_that_a_server_syncs_and_then_renames_survives_a_power_failure(tmp_path: Path) -> None:
-    script = "echo kept >new; sync new; mv new synced; echo lost >unsynced"
+    write = "import os; os.pwrite(os.open('direct', os.O_RDWR | os.O_CREAT | os.O_DSYNC), b'a', 0)"
+    script = f'{sys.executable} -S -c "{write}"; '
+    script += "echo kept >new; sync new; mv new synced; echo lost >unsynced"
     (data_dir := tmp_path / "data").mkdir()
     with closing(ProcessSimulator(1, ["db"])) as simulator:
         disk = simulator.hosts["db"].disk = DurabilityTracker(data_dir)
@@ -177,7 +179,7 @@ def test_file_that_a_server_syncs_and_then_renames_survives_a_power_failure(tmp_
         simulator.run()
         disk.apply_power_loss(torn=False, tear_fraction=0)
     contents = {path.name: path.read_text() for path in data_dir.iterdir()}
-    assert contents == {"synced": "kept\n", "unsynced": ""}
+    assert contents == {"direct": "a", "synced": "kept\n", "unsynced": ""}
 
 
 def make_plan(**fields: Any) -> Plan:

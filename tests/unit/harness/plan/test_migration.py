@@ -140,6 +140,25 @@ def test_saved_program_keeps_its_working_directory(system: str, keys: str, tmp_p
     assert is_covered_by(saved, [current])
 
 
+@pytest.mark.parametrize(
+    ("driver", "fault", "options"),
+    [
+        ("sim", "lose-unsynced", {"sync_after_setup": False}),
+        ("sim", "kill", {}),
+        ("live", "torn-write", {}),
+    ],
+)
+def test_saved_simulation_still_loses_the_files_of_its_first_start(
+    driver: str, fault: str, options: dict[str, bool], tmp_path: Path
+) -> None:
+    path = tmp_path / "plan.yaml"
+    path.write_text(
+        f"system: {{{PROGRAM}}}\nworkload: register\ndriver: {driver}\n"
+        f"nemesis: [{{fault: {fault}}}]\n# Results format: 2\n"
+    )
+    assert read_plan(path).driver_options == options
+
+
 def test_service_named_client_is_no_client() -> None:
     options = {"services": {"client": {"redis": {}}}}
     assert add_former_outcomes(options) == options
