@@ -23,7 +23,7 @@ from weaklink.harness.analysis.fault_traffic import (
     merge_fault_periods,
 )
 from weaklink.harness.analysis.ledger import LedgerEntry
-from weaklink.harness.base.durations import MS
+from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.text import join_with_conjunction, pluralize
 from weaklink.harness.clients.read_ops import READ_OPS, is_read
 from weaklink.harness.clients.served import PLAIN_READ_OPS
@@ -133,7 +133,8 @@ class CoverageChecker:
         periods_by_kind: Mapping[str, Sequence[TimeSpan]],
     ) -> list[Gap]:
         """Return the gaps of the kinds of fault that gave the system a chance to serve."""
-        kinds = {fault.kind for fault in faults if _permits_service(fault, self._nodes)}
+        losses = find_quorum_losses(faults, self._nodes)
+        kinds = {fault.kind for fault in faults if _permits_service(fault, self._nodes, losses)}
         tolerable = {kind: periods for kind, periods in periods_by_kind.items() if kind in kinds}
         if gaps := list(_find_stopped_updates(traffic, tolerable)):
             return gaps
@@ -152,18 +153,26 @@ class CoverageChecker:
         }
 
 
-def _permits_service(fault: FaultInterval, nodes: Sequence[NodeId]) -> bool:
+def _permits_service(
+    fault: FaultInterval, nodes: Sequence[NodeId], losses: Sequence[QuorumLoss]
+) -> bool:
     """Return whether a fault spared a majority of the nodes, and left them time to take over.
 
-    Other faults may stop the updates of a correct system, as a full disk on every node does.
+    Other faults may stop the updates of a correct system, as a full disk on every node does. Time
+    in which another fault took the majority away does not count.
     """
     is_minority = 2 * len(set(nodes).intersection(fault.nodes)) < len(nodes)
-    return is_minority and fault.effect_end - fault.start >= _MIN_FAILOVER_TIME
+    time_with_quorum = fault.effect_end - fault.start - _measure_quorum_loss(fault, losses)
+    return is_minority and time_with_quorum >= _MIN_FAILOVER_TIME
+
+
+def _measure_quorum_loss(fault: FaultInterval, losses: Sequence[QuorumLoss]) -> Nanos:
+    overlaps = (min(fault.effect_end, loss.end) - max(fault.start, loss.start) for loss in losses)
+    return sum(max(0, overlap) for overlap in overlaps)
 
 
 def _mostly_lacks_quorum(fault: FaultInterval, losses: Sequence[QuorumLoss]) -> bool:
-    overlaps = (min(fault.effect_end, loss.end) - max(fault.start, loss.start) for loss in losses)
-    return 2 * sum(max(0, overlap) for overlap in overlaps) > fault.effect_end - fault.start
+    return 2 * _measure_quorum_loss(fault, losses) > fault.effect_end - fault.start
 
 
 def _list_progress(traffic: FaultTraffic, periods: Sequence[TimeSpan]) -> list[LedgerEntry]:

@@ -94,6 +94,16 @@ def test_fault_during_which_only_reads_are_served_is_a_gap(rows: list[Any], is_g
     assert not list_codes(CoverageDemands(), READ, *rows)
 
 
+@pytest.mark.parametrize(("overlap_end", "is_gap"), [(200, True), (400, False), (1190, False)])
+def test_time_without_a_majority_gives_no_chance_to_serve_an_update(
+    overlap_end: int, is_gap: bool
+) -> None:
+    other = fault_rows("kill", 105, overlap_end, "n2")
+    brief = [fault_rows("pause", 1300, 1400, "n3"), ok_op(1310, 1311, 0, "read", 1)]
+    gaps = check(TIMED, PAUSE, other, READ, timeouts("write", 5), *brief).gaps
+    assert bool(gaps) == is_gap
+
+
 @pytest.mark.parametrize(("attempts", "is_gap"), [(19, False), (20, True)])
 def test_each_operation_must_be_served_during_some_fault(attempts: int, is_gap: bool) -> None:
     rows = [PAUSE, WRITE, timeouts("cas", attempts)]
