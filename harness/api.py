@@ -34,6 +34,7 @@ from weaklink.harness.results.repro_command import (
     format_episode_command,
     format_repro_command,
 )
+from weaklink.harness.results.run_origin import trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.run_plan import run_plan
@@ -188,6 +189,7 @@ def load_and_run_plan(
     )
     options = RunOptions(
         results_dir=results_dir,
+        origin=trace_origin(loaded_plan, flags),
         command=command,
         episode_command=format_episode_command(loaded_plan, flags),
         replay_failure=True,

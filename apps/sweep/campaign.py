@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -11,9 +11,10 @@ from weaklink.apps.sweep.result import SweepResult
 from weaklink.apps.sweep.runs import PlannedSweepRun
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.run_result import RunResult
-from weaklink.harness.search.campaign import Campaign, CampaignOptions, RunTask
+from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment
 from weaklink.harness.search.events import SearchEvent
+from weaklink.harness.search.run_task import RunTask
 
 
 class TaskAssessment(RunAssessment, frozen=True):
@@ -42,10 +43,14 @@ class SweepCampaign(Campaign[SweepResult]):
         return task
 
     def _count_run(
-        self, task: RunTask, outcome: RunResult, assessment: RunAssessment
+        self,
+        task: RunTask,
+        outcome: RunResult,
+        assessment: RunAssessment,
+        others: Sequence[RunResult] = (),
     ) -> list[SearchEvent]:
         if not isinstance(assessment, TaskAssessment):
-            return super()._count_run(task, outcome, assessment)
+            return super()._count_run(task, outcome, assessment, others)
 
         if assessment.is_deferred:
             self._deferred[task.plan.path] = task, outcome

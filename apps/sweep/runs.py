@@ -27,6 +27,7 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import executable_name, format_env_prefix
+from weaklink.harness.results.run_origin import Purpose, RunOrigin, make_key
 from weaklink.harness.search.case_source import PlannedRun
 
 # A session ends automatically. These limits only determine when its worker is given up.
@@ -159,6 +160,7 @@ class RunPlanner:
             is_minimal=True,
             is_cancelable=True,
             replays_failure=get_session(plan) is None,
+            origin=RunOrigin(make_key(self.plan), Purpose.GENERATED),
         )
 
 

@@ -6,18 +6,23 @@ new failure next to an accepted one is saved, reported and shrunk like any other
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build import seeded_bugs
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.circumstances import Circumstances, list_episodes
 from weaklink.harness.results.former_signatures import PROGRAM_SUBJECT
 from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures, select_new_failures
 from weaklink.harness.results.signature import FailureSignature
+
+# With these, as with a gap, a check says that something did not run. That may hide any bug.
+_NOT_RUN_CODES = (FindingCode.FAULT_NOT_APPLIED, FindingCode.OPERATION_NEVER_INVOKED)
 
 
 def name_subject(plan: Plan) -> str:
@@ -34,27 +39,38 @@ def format_signature(plan: Plan, signature: FailureSignature) -> str:
 
 
 def list_new_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> list[str]:
-    """Return the signatures that would make a run accepted, or [] if no check has failed."""
+    """Return the signatures that a user may accept, or [] if no check has failed."""
     if not _has_failed_check(outcomes):
         return []
     signatures = []
     for name, outcome in select_new_failures(outcomes).items():
-        signatures += _list_check_signatures(plan, name, outcome)
-    return signatures
-
-
-def list_all_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> set[str]:
-    """Return the signatures of all of a run's unexpected findings, including the accepted ones."""
-    signatures: set[str] = set()
-    for name, outcome in outcomes.items():
-        signatures.update(_list_check_signatures(plan, name, outcome))
+        if _is_acceptable(outcome):
+            signatures += _list_check_signatures(plan, name, outcome)
     return signatures
 
 
 def list_violation_signatures(plan: Plan, outcomes: Mapping[str, CheckOutcome]) -> set[str]:
     """Return the signatures of all findings of a run's failed checks, accepted or not."""
-    failed = {name: check for name, check in outcomes.items() if check.exit_code == EXIT_FAILED}
-    return list_all_signatures(plan, failed)
+    return {
+        signature
+        for name, outcome in outcomes.items()
+        if outcome.exit_code == EXIT_FAILED
+        for signature in _list_check_signatures(plan, name, outcome)
+    }
+
+
+def select_covering_reasons(
+    reasons: Mapping[str, str],
+    episodes: Mapping[str, Collection[str]],
+    circumstances: Mapping[str, Sequence[Circumstances]],
+) -> dict[str, str]:
+    """Return `reasons` without the findings that a run has shown outside of their `episodes`."""
+    return {
+        signature: reason
+        for signature, reason in reasons.items()
+        if signature not in episodes
+        or list_episodes(circumstances.get(signature, ())).issubset(episodes[signature])
+    }
 
 
 def mark_accepted_checks(
@@ -69,7 +85,7 @@ def mark_accepted_checks(
         return marked
     for name, outcome in outcomes.items():
         signatures = _list_check_signatures(plan, name, outcome)
-        if signatures and all(signature in reasons for signature in signatures):
+        if signatures and _is_acceptable(outcome) and reasons.keys() >= set(signatures):
             distinct = dict.fromkeys(reasons[signature] for signature in signatures)
             marked[name] = replace(outcome, accepted_reason="; ".join(distinct))
     return marked
@@ -100,6 +116,11 @@ def put_new_finding_first(
         message=new[0].message,
         summary=new[0].message,
     )
+
+
+def _is_acceptable(outcome: CheckOutcome) -> bool:
+    gap_codes = [gap.code for gap in outcome.gaps]
+    return outcome.exit_code == EXIT_FAILED or not outcome.has_code(*gap_codes, *_NOT_RUN_CODES)
 
 
 def _has_failed_check(outcomes: Mapping[str, CheckOutcome]) -> bool:

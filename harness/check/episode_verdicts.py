@@ -113,7 +113,7 @@ def tabulate_run(
     timed_findings = []
     for violation in violations:
         outcome = outcomes[violation.check]
-        index = _blame_visit(visits, violation)
+        index = blame_visit(visits, violation.finding, violation.anomaly)
         if index is not None:
             rows[index] = _mark_violation(rows[index], violation.symptom, outcome)
         if outcome.exit_code == EXIT_FAILED and not outcome.missing_findings:
@@ -167,7 +167,7 @@ def _count_checked_visits(
     if Verdict.UNKNOWN in verdicts or not visits:
         return 0
     failed = [
-        _blame_visit(visits, violation) or 0
+        blame_visit(visits, violation.finding, violation.anomaly) or 0
         for violation in violations
         if violation.symptom.promise in (Promise.ANSWERS, Promise.WRITES_KEPT)
     ]
@@ -282,7 +282,9 @@ def _pair_with_anomalies(
             yield _Violation(check, finding, None, symptom)
 
 
-def _blame_visit(visits: Sequence[RecordedEpisode], violation: _Violation) -> int | None:
+def blame_visit(
+    visits: Sequence[RecordedEpisode], finding: Finding, anomaly: Anomaly | None
+) -> int | None:
     """Return the index of the visit in which a violation appeared, or None if there is no visit.
 
     If only the final reads show a loss, the first fault after the write is to blame, unless a
@@ -290,8 +292,7 @@ def _blame_visit(visits: Sequence[RecordedEpisode], violation: _Violation) -> in
     """
     if not visits:
         return None
-    anomaly = violation.anomaly
-    time = anomaly.window[1] if anomaly else violation.finding.details.get("time_ns")
+    time = anomaly.window[1] if anomaly else finding.details.get("time_ns")
     if not isinstance(time, int):
         return len(visits) - 1
     last = visits[-1]
@@ -368,13 +369,18 @@ def _question_declarations(plan: Plan, symptom: Symptom) -> str:
     return _WRONG_DECLARATION_REMEDY if symptom == FAILED_WRITE_APPLIED and has_declaration else ""
 
 
-def _is_drawn(plan: Plan) -> bool:
-    """Return whether `fuzz` drew the episodes. Those of one scenario then share a row."""
-    return plan.name.startswith(FUZZ_PLAN_PREFIX) and not plan.thresholds.all_faults_applied
+def has_drawn_episodes(plan: Plan) -> bool:
+    """Return whether `fuzz` drew the episodes. Those of one scenario then share a row.
+
+    They are numbered, unlike those of the standard test with which it begins.
+    """
+    if not plan.name.startswith(FUZZ_PLAN_PREFIX) or plan.thresholds.all_faults_applied:
+        return False
+    return any(name.rpartition("-")[2].isdigit() for name, _ in group_episodes(plan.nemesis))
 
 
 def _name_row(plan: Plan, visit: RecordedEpisode) -> str:
-    return visit.header.scenario if _is_drawn(plan) else visit.header.name
+    return visit.header.scenario if has_drawn_episodes(plan) else visit.header.name
 
 
 def _list_faults(plan: Plan, episode: str) -> list[ComponentSpec]:
@@ -395,7 +401,7 @@ def _find_disturbance(plan: Plan, episode: str) -> Disturbance:
 def _list_unfinished(plan: Plan, visits: Sequence[RecordedEpisode]) -> tuple[str, ...]:
     """Return the episodes that have a visit which did not begin. A search has spare ones."""
     names = [name for name, _ in group_episodes(plan.nemesis)]
-    if _is_drawn(plan):
+    if has_drawn_episodes(plan):
         return ()
     if not visits:
         return tuple(names)

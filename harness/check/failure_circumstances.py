@@ -1,27 +1,29 @@
-"""Find the circumstances of a run's violations: the faults, the node's role and the proof.
+"""Find the circumstances of a run's violations: the episode or faults, the node and the proof.
 
 Files of accepted failures store these phrases, so rewording one makes accepted failures look new.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from operator import itemgetter
 from string import digits
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.check.accepted_failures import format_signature
+from weaklink.harness.check.episode_verdicts import blame_visit, has_drawn_episodes
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.swimlanes import index_calls
-from weaklink.harness.results.circumstances import Circumstances
-from weaklink.harness.results.outcomes import CheckOutcome
+from weaklink.harness.results.circumstances import NO_EPISODE, Circumstances
+from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.nemesis.recorded.episodes import RecordedEpisode, find_episodes
 from weaklink.nemesis.recorded.intervals import LEADING_ROLES, FaultInterval, find_fault_intervals
@@ -49,27 +51,42 @@ def find_circumstances(
     results: Mapping[str, CheckResult],
     outcomes: Mapping[str, CheckOutcome],
 ) -> dict[str, tuple[Circumstances, ...]]:
-    """Return the distinct circumstances of each unexpected violation, in the order of time.
+    """Return the distinct circumstances of each unexpected finding, in the order of time.
 
     A later occurrence counts like the first, or an accepted bug would hide one that follows it.
+    Unknown verdicts are included only next to a failed check, which may be their cause.
     """
-    found: dict[str, dict[Circumstances, None]] = {}
+    if all(outcome.exit_code != EXIT_FAILED for outcome in outcomes.values()):
+        return {}
+    faults = find_fault_intervals(history)
+    visits = find_episodes(history)
+
+    def name_episode(finding: Finding, anomaly: Anomaly | None) -> str:
+        index = None if has_drawn_episodes(plan) else blame_visit(visits, finding, anomaly)
+        return NO_EPISODE if index is None else visits[index].header.name
+
+    found: dict[FailureSignature, dict[Circumstances, None]] = {}
     for check, outcome in outcomes.items():
-        if outcome.exit_code != EXIT_FAILED or outcome.verdict != Verdict.INVALID:
+        found |= {signature: {} for signature in failure_signatures({check: outcome})}
+        if not outcome.exit_code or outcome.verdict == Verdict.VALID:
             continue
-        faults = find_fault_intervals(history)
-        episodes = find_episodes(history)
         moments = _list_moments(history, results[check], outcome)
-        for finding, moment in sorted(moments, key=itemgetter(1)):
+        for finding, anomaly, moment in sorted(moments, key=lambda each: each[2]):
+            one = _describe_moment(history, faults, visits, moment)
+            if episode := name_episode(finding, anomaly):
+                one = replace(one, faults="", episode=episode)
             signature = FailureSignature.from_finding(check, outcome.verdict, finding)
-            distinct = found.setdefault(format_signature(plan, signature), {})
-            distinct[_describe_moment(history, faults, episodes, moment)] = None
-    return {signature: tuple(distinct) for signature, distinct in found.items()}
+            found.setdefault(signature, {})[one] = None
+        for finding in outcome.findings:
+            distinct = found[FailureSignature.from_finding(check, outcome.verdict, finding)]
+            if not distinct and (episode := name_episode(finding, None)):
+                distinct[Circumstances(episode=episode)] = None
+    return {format_signature(plan, each): tuple(distinct) for each, distinct in found.items()}
 
 
 def _list_moments(
     history: History, result: CheckResult, outcome: CheckOutcome
-) -> Iterator[tuple[Finding, _Moment]]:
+) -> Iterator[tuple[Finding, Anomaly | None, _Moment]]:
     for anomaly in result.anomalies:
         calls = index_calls(history, anomaly.proof.ops)
         culprit = anomaly.proof.culprit
@@ -80,12 +97,12 @@ def _list_moments(
             moment = moment._replace(
                 node=call.served_by, proof=_describe_proof(call, calls.values())
             )
-        yield anomaly.finding or outcome.findings[0], moment
+        yield anomaly.finding or outcome.findings[0], anomaly, moment
     if result.anomalies:
         return
     for finding in outcome.findings:
         if isinstance(time_ns := finding.details.get("time_ns"), int):
-            yield finding, _Moment(time_ns, time_ns, str(finding.details.get("node", "")))
+            yield finding, None, _Moment(time_ns, time_ns, str(finding.details.get("node", "")))
 
 
 def _describe_proof(culprit: Call, others: Collection[Call]) -> str:
@@ -116,8 +133,7 @@ def _describe_moment(
     episodes = [episode for episode in episodes if episode.start <= time]
     if not episodes:
         return Circumstances(_describe_faults(faults, time), node, moment.proof)
-    scenario = re.sub(r"-\d+$", "", episodes[-1].header.name)  # `fuzz` numbers its episodes.
-    return Circumstances(f"in episode {scenario}", node, moment.proof)
+    return Circumstances(f"in episode {episodes[-1].header.scenario}", node, moment.proof)
 
 
 def _describe_faults(faults: Sequence[FaultInterval], time: Nanos) -> str:

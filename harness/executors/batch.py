@@ -15,6 +15,7 @@ from weaklink.harness.executors.series import run_test
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.repro_command import format_episode_command, format_repro_command
+from weaklink.harness.results.run_origin import trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.timeout import run_timeout
@@ -43,6 +44,7 @@ def make_run_options(
     reports_all = plan.test_count == 1 or overrides.plot or overrides.record
     return RunOptions(
         results_dir=overrides.results_dir,
+        origin=trace_origin(plan, overrides),
         command=command or format_repro_command(plan, overrides),
         episode_command="" if command else format_episode_command(plan, overrides),
         retention=Retention.ALL if reports_all else Retention.HISTORIES,

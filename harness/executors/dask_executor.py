@@ -312,11 +312,17 @@ def _unpack_result(payload: bytes | InfrastructureError) -> Any:
 def _store_remote_files(result: Any, files: FileContents) -> Any:
     """Write the files that a remote task created to this machine, and return the task's result.
 
-    The result is updated to refer to the local run directory. Its name may differ, because runs
-    that start in the same millisecond on two machines get the same name.
+    The result is updated to refer to the local run directories. Their names may differ, because
+    runs that start in the same millisecond on two machines get the same name.
     """
-    outcome = getattr(result, "outcome", result)  # A ShrinkResult contains a RunResult.
-    if isinstance(outcome, RunResult) and outcome.directory:
+    is_series = isinstance(result, list)  # A search gets the result of each cluster of a test.
+    local_dirs = []
+    stored = []
+    for part in result if is_series else [result]:
+        outcome = getattr(part, "outcome", part)  # A ShrinkResult contains a RunResult.
+        if not (isinstance(outcome, RunResult) and outcome.directory):
+            stored.append(part)
+            continue
         remote_dir = outcome.directory
         ensure_inside(remote_dir.parents[1], remote_dir.parent)
         local_dir = create_unique_directory(
@@ -324,11 +330,12 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
         )
         files = _rename_directory(files, remote_dir.name, local_dir.name)
         moved = replace(outcome, directory=relative_to_cwd(local_dir))
-        write_files(files)
-        stamp_run(local_dir)  # A worker does not know the session ID.
-        return moved if result is outcome else replace(result, outcome=moved)
+        stored.append(moved if part is outcome else replace(part, outcome=moved))
+        local_dirs.append(local_dir)
     write_files(files)
-    return result
+    for local_dir in local_dirs:
+        stamp_run(local_dir)  # A worker does not know the session ID.
+    return stored if is_series else stored[0]
 
 
 def _rename_directory(files: FileContents, old: str, new: str) -> FileContents:

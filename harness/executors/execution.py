@@ -201,6 +201,7 @@ def _record_error(
     secrets.redact_files([log_path] if log_path else [])
 
     outcome = error_result(plan, started, run_dir, command, info)
+    outcome = replace(outcome, origin=options.with_origin(plan).origin)
     if run_dir is not None:
         with suppress(UserError):
             outcome = replace(outcome, ops=len(load_run(run_dir).history.calls))

@@ -53,12 +53,13 @@ def run_test(
         runnable: The plan. Without episodes, it is run once.
         options: How to run it. `on_table` receives the table of the whole test, as it grows.
         execute: Performs one run.
-        fail_fast: Whether to end with the first run that does not pass.
+        fail_fast: Whether to end with the first run that neither passes nor is accepted.
         jobs: Over how many clusters at once to spread the episodes.
     """
     if not as_plan(runnable).stops_after_failed_visit:
         return execute(runnable, options)
     built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
+    options = options.with_origin(built.plan)
     started_s = time.monotonic()
     results: list[RunResult] = []
     try:
@@ -92,7 +93,7 @@ def _run_series(
             runnable if part is plan else part, _follow_run(part, table, later, options)
         )
         table = merge_tables([table, result.episode_table], ())
-        must_stop = fail_fast and result.exit_code
+        must_stop = fail_fast and result.exit_code and not result.accepted_reason
         rest = None if must_stop else plan_next_run(plan, built.system, result, table)
         runnable = rest if rest and rest.nemesis else None
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
+from hashlib import sha256
 from typing import Any
 
 from weaklink.harness.base.options import dump_options
@@ -25,6 +27,12 @@ _OMITTED_IF_EMPTY = (
     "secrets",
 )
 _OMITTED_IF_NONE = ("rate", "recovery_time")
+# The keys that do not change what a run with a random seed tests.
+_LABEL_KEYS = ("name", "title", "description", "seed", "test_count")
+# The mappings whose values are reasons, and therefore comments.
+_REASON_KEYS = ("excluded_episodes", "unavailable_episodes")
+_FUZZ_REASON_KEYS = ("excluded_faults", "excluded_features")
+_DIGEST_LENGTH = 16  # Hexadecimal digits. A project has far too few plans for a collision.
 
 
 def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -> str:
@@ -41,6 +49,37 @@ def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -
 
     from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
 
+    document = _to_document(plan, compact=compact)
+    ops = document.pop("ops", None)
+    document = _to_yaml_data(document, plan.variables)
+    generated_keys = [key for section in plan.sections for key in section.GENERATED_KEYS]
+    generated = {key: document.pop(key) for key in generated_keys if key in document}
+    footer = ""
+    if generated and not for_display:  # They are too long for the Python emitter.
+        fast_dumper = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
+        footer = yaml.dump(generated, Dumper=fast_dumper)
+    if ops is not None:  # Last, and one per line.
+        document["ops"] = [FlowMapping(_to_yaml_data(op, {})) for op in ops]
+    return format_yaml(document, width=100, flow_style=None if compact else False) + footer
+
+
+def digest_plan(plan: Plan) -> str:
+    """Return a digest of what a plan means, apart from its seed.
+
+    Comments, titles, reasons, the values of secrets, and top-level keys that have their default
+    value do not affect it.
+    """
+    document = _to_yaml_data(_to_document(plan, compact=True), plan.variables)
+    for key in _LABEL_KEYS:
+        document.pop(key, None)
+    for mapping, keys in ((document, _REASON_KEYS), (document.get("fuzz", {}), _FUZZ_REASON_KEYS)):
+        for key in mapping.keys() & keys:
+            mapping[key] = sorted(mapping[key])
+    text = json.dumps([document, sorted(plan.pinned_fields)], default=str)
+    return sha256(text.encode()).hexdigest()[:_DIGEST_LENGTH]
+
+
+def _to_document(plan: Plan, *, compact: bool) -> dict[str, Any]:
     document = dump_options(plan, PlanDocument, omit_defaults=compact)
     if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
@@ -56,18 +95,7 @@ def dump_plan(plan: Plan, *, compact: bool = False, for_display: bool = False) -
         document.pop(key, None)
     for section in plan.sections:
         document |= section.dump(compact=compact)
-
-    ops = document.pop("ops", None)
-    document = _to_yaml_data(document, plan.variables)
-    generated_keys = [key for section in plan.sections for key in section.GENERATED_KEYS]
-    generated = {key: document.pop(key) for key in generated_keys if key in document}
-    footer = ""
-    if generated and not for_display:  # They are too long for the Python emitter.
-        fast_dumper = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
-        footer = yaml.dump(generated, Dumper=fast_dumper)
-    if ops is not None:  # Last, and one per line.
-        document["ops"] = [FlowMapping(_to_yaml_data(op, {})) for op in ops]
-    return format_yaml(document, width=100, flow_style=None if compact else False) + footer
+    return document
 
 
 def stable_field_path(field: str) -> str:

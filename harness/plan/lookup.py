@@ -119,6 +119,14 @@ def list_bundled_roots() -> list[Path]:
     return [BUNDLED_PLANS_DIR, *filter(Path.is_dir, optional)]
 
 
+def locate_in_project(plan_file: Path) -> Path:
+    """Return the path of a plan, or that of a bundled one if it were copied into ./plans."""
+    for root in list_bundled_roots():
+        if plan_file.resolve().is_relative_to(root):
+            return USER_PLANS_DIR / plan_file.resolve().relative_to(root)
+    return plan_file
+
+
 def find_bundled_plan(name: str) -> Path:
     """Return the path of a bundled plan, such as "raft-kv" or "recipes/counter".
 

@@ -1,6 +1,6 @@
 """Decide which accepted failures of `chaos` and `fuzz` are fixed, so that their entries expire.
 
-An entry becomes obsolete when `FixTracker` finds its failure fixed. It then stays obsolete until
+An entry becomes obsolete when its failure counts as fixed. It then stays obsolete until
 the user deletes it or changes its reason. Each plan file has its own history, and so has each cell
 of a matrix.
 """
@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from weaklink.harness.base.text import pluralize
-from weaklink.harness.results.campaign_stats import PlanFileTally, RunTally
-from weaklink.harness.results.fix_tracker import FixTracker
+from weaklink.harness.results.campaign_stats import RunTally
+from weaklink.harness.results.run_counts import SignatureTracker
 
 
 class AcceptanceStatus(Struct, frozen=True):
@@ -70,7 +70,7 @@ def track_acceptances(sessions: Sequence[RunTally]) -> list[list[AcceptanceStatu
         tracker = _AcceptanceTracker(file, signature)
         for session, session_statuses in zip(sessions, statuses, strict=True):
             if file in session.plan_files:
-                tracker.add_session(session.plan_files[file], session.retried.get(signature, []))
+                tracker.add_session(session)
             if tracker.status:
                 session_statuses.append(tracker.status)
     return statuses
@@ -94,11 +94,13 @@ class _AcceptanceTracker:
         self.status: AcceptanceStatus | None = None
         self._file = file
         self._signature = signature
-        self._fix = FixTracker()
+        self._fix = SignatureTracker(signature)
 
-    def add_session(self, tally: PlanFileTally, retry_exit_codes: Sequence[int]) -> None:
-        has_occurred = self._signature in tally.failed
-        self._fix.add_session(tally.failed.get(self._signature, {}), tally.passed, retry_exit_codes)
+    def add_session(self, session: RunTally) -> None:
+        tally = session.plan_files[self._file]
+        has_occurred = session.has_failure_in_scope(self._file, self._signature)
+        retry_exit_codes = session.retried.get(self._signature, [])
+        self._fix.add_rows(session.select_scope(self._file), retry_exit_codes)
 
         reason = tally.reasons.get(self._signature)
         if reason is None:

@@ -3,39 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from datetime import datetime
-from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Struct
 
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.results.fix_tracker import compute_chance_of_absence
 from weaklink.harness.results.program_build import ProgramBuild, shorten_hash
+from weaklink.harness.results.run_counts import (
+    Counts,
+    Site,
+    count_failures,
+    count_passes,
+    select_samples,
+)
 
 MAX_CHANCE_OF_MISS = 0.05  # Above this, the passing runs do not show that a failure was absent.
-
-_Count = Annotated[int, Meta(ge=0, le=1 << 53)]
-
-
-class BuildTally(Struct, omit_defaults=True):
-    """The runs of one build in a campaign.
-
-    Attributes:
-        build: Its commit and its digest.
-        started: The start time of its first run.
-        passed: The number of passing runs of each configuration.
-        failed: The number of runs with each signature. A replay creates the key, but adds nothing.
-    """
-
-    build: ProgramBuild
-    started: Annotated[datetime, Meta(tz=True)]
-    passed: dict[str, _Count] = {}
-    failed: dict[str, _Count] = {}
-
-    def is_same_build(self, other: BuildTally) -> bool:
-        """Return whether two tallies have one commit, and no digests that differ."""
-        has_same_commit = self.build.commit == other.build.commit
-        return has_same_commit and not self.build.has_other_programs(other.build)
 
 
 class FailureOrigin(Struct, frozen=True):
@@ -72,42 +54,48 @@ class FailureOrigin(Struct, frozen=True):
         return text
 
 
-def find_origin(
+def find_first_build(
     signature: str,
-    configurations: Collection[str],
-    earlier: Sequence[BuildTally],
-    onset: Sequence[BuildTally],
+    sites: Collection[Site],
+    earlier: Sequence[Counts],
+    onset: Sequence[Counts],
 ) -> FailureOrigin | None:
     """Return where a failure began, or None if its first runs did not record their build.
 
     Args:
         signature: The failure.
-        configurations: Those in which it has occurred. The passes of others say nothing about it.
-        earlier: The builds of the sessions before it was new or regressed, oldest first.
-        onset: The builds of that session, oldest first.
+        sites: Where it has occurred. Passes elsewhere say nothing about it.
+        earlier: The counts of the sessions before it was new or regressed, oldest first.
+        onset: The counts of that session, oldest first.
     """
-    first = next((tally for tally in onset if signature in tally.failed), None)
+    onset = [row for row in onset if row.build]
+    first = next((row for row in onset if signature in row.failures), None)
     if first is None or not str(first.build):
         return None
-    tallies = [*earlier, *onset]
+    earlier = [row for row in earlier if row.build]
 
-    def count_runs(of: BuildTally) -> tuple[int, int, bool]:
+    def count_runs(build: ProgramBuild) -> tuple[int, int, bool]:
         """Return a build's passes, its runs with the failure, and whether it ever showed it."""
-        same = [tally for tally in tallies if tally.is_same_build(of)]
+        same = [row for row in (*earlier, *onset) if _is_same_build(row.build, build)]
         return (
-            sum(tally.passed.get(name, 0) for tally in same for name in configurations),
-            sum(tally.failed.get(signature, 0) for tally in same),
-            any(signature in tally.failed for tally in same),
+            count_passes(same, sites).total(),
+            count_failures(select_samples(same), signature).total(),
+            any(signature in row.failures for row in same),
         )
 
     for candidate in reversed([*earlier, *onset[: onset.index(first)]]):
-        if signature in candidate.failed:  # The passes before that belong to an earlier period.
+        if signature in candidate.failures:  # The passes before that belong to an earlier period.
             break
-        if not any(candidate.passed.get(name) for name in configurations):
+        if not (candidate.passed and (candidate.subject, candidate.episode) in sites):
             continue
-        passes, _, has_failed = count_runs(candidate)
-        if not has_failed:
-            later_passes, failures, _ = count_runs(first)
+        passes, _, has_failed = count_runs(candidate.build)
+        if passes and not has_failed:
+            later_passes, failures, _ = count_runs(first.build)
             chance = compute_chance_of_absence(failures, later_passes, passes)
             return FailureOrigin(first.build, candidate.build, passes, chance > MAX_CHANCE_OF_MISS)
     return FailureOrigin(first.build)
+
+
+def _is_same_build(first: ProgramBuild, second: ProgramBuild) -> bool:
+    """Return whether two builds have one commit, and no digests that differ."""
+    return first.commit == second.commit and not first.has_other_programs(second)

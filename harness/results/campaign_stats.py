@@ -8,12 +8,12 @@ shards can be merged by copying.
 from __future__ import annotations
 
 import os
-import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Annotated
 
@@ -28,18 +28,21 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.text import pluralize
-from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.migration import (
     FORMAT_VERSION,
     OLDEST_FORMAT,
     READABLE_FORMATS,
+    derive_origin,
+    migrate_tally,
     reject_newer_format,
 )
-from weaklink.harness.results.build_history import BuildTally
-from weaklink.harness.results.circumstances import Occurrences
+from weaklink.harness.results.circumstances import Circumstances, Occurrences
+from weaklink.harness.results.episode_table import EpisodeRow
 from weaklink.harness.results.former_signatures import FORMAT_WITH_FILE_NAMES, migrate_signature
-from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures
+from weaklink.harness.results.outcomes import CheckOutcome, failure_signatures, omit_early_end
 from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.results.run_counts import Counts, RunCount, add_counts, count_test
 from weaklink.harness.results.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
@@ -48,6 +51,7 @@ from weaklink.harness.results.run_directory import (
     read_run_format,
     safe_read_json,
 )
+from weaklink.harness.results.run_origin import RunOrigin, name_run
 from weaklink.harness.results.run_result import RunResult
 
 TALLIES_DIRECTORY = "sessions"
@@ -63,14 +67,6 @@ MIN_LOOPED_CAMPAIGN_LENGTH = timedelta(minutes=10)
 MAX_LOOP_GAP = timedelta(minutes=1)
 
 AwareDatetime = Annotated[datetime, Meta(tz=True)]
-RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
-
-_OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts|episode) (?:'[^']*'|[^\s'])+")
-_RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
-_REPLAYED_DIRECTORY = re.compile(rf" replay .*?([^/' ]+/{_RUN_DIRECTORY_PATTERN.pattern}[^/' ]*)")
-_REPEATED_DIRECTORY = re.compile(
-    rf" run .*?([^/' ]+/{_RUN_DIRECTORY_PATTERN.pattern}[^/' ]*)/(?:plan|shrunk)\.yaml"
-)
 
 
 class _SavedEvidence(Struct, frozen=True):
@@ -88,8 +84,10 @@ class _SavedFinding(Struct, frozen=True):
 
 
 class _SavedTable(Struct, frozen=True):
-    """The fields of an `EpisodeTable` that tell which runs make up a test."""
+    """The fields of an `EpisodeTable` that tell which runs make up a test, and what passed."""
 
+    rows: tuple[EpisodeRow, ...] = ()
+    unfinished: tuple[str, ...] = ()
     findings: tuple[_SavedFinding, ...] = ()
     runs: tuple[str, ...] = ()
     main_run: str = ""
@@ -127,6 +125,8 @@ class SavedRunSummary(Struct):
     cell: dict[str, str] = {}
     build: ProgramBuild = ProgramBuild()
     episode_table: _SavedTable = _SavedTable()
+    circumstances: dict[str, tuple[Circumstances, ...]] = {}
+    origin: RunOrigin | None = None
     format_version: int = FORMAT_VERSION
     directory: str = ""
     start_time: datetime = datetime.min
@@ -140,21 +140,25 @@ class SavedRunSummary(Struct):
             return f"{self.directory.partition('/')[0]}/{main_run}"
         return self.directory
 
+    def migrate_signatures(self, program_names: Collection[str]) -> None:
+        """Give the signature of a run in format 1 today's form."""
+        if self.format_version == FORMAT_WITH_FILE_NAMES:
+            self.signature = migrate_signature(self.signature, program_names)
+
 
 class FailureStats(Struct, omit_defaults=True):
     """The occurrences of one failure in a campaign or session.
 
-    `runs` is the total, and `configurations` counts runs by configuration (see
-    `describe_configuration`). `first` and `last` are the start times of the first and last run. The
-    other fields describe the best example. Its directory is relative to the results directory, or
-    "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence,
-    or the search has given `REVIEW_REASON`. `plans` counts all runs by the name of their plan, and
-    `accepted_plans` only the accepted ones. `acceptance_note` says how the runs differ from those
-    that the user accepted. If `differs_from_acceptance`, that is why they are not accepted.
+    `runs` is the total. `first` and `last` are the start times of the first and last run. The
+    fields up to `has_saved_plan` describe the best example. Its directory is relative to the
+    results directory, or "" if it was deleted. `accepted_reason` is "" unless the user has accepted
+    every occurrence, or the search has given `REVIEW_REASON`. `plans` counts all runs by the name
+    of their plan, and `accepted_plans` only the accepted ones. `acceptance_note` says how the runs
+    differ from those that the user accepted. If `differs_from_acceptance`, that is why they are not
+    accepted.
     """
 
     runs: RunCount
-    configurations: dict[str, RunCount]
     first: AwareDatetime
     last: AwareDatetime
     exit_code: int
@@ -164,6 +168,7 @@ class FailureStats(Struct, omit_defaults=True):
     remedy: str = ""
     accepted_reason: str = ""
     is_deterministic: bool = False
+    has_saved_plan: bool = False
     plans: dict[str, RunCount] = {}
     accepted_plans: dict[str, RunCount] = {}
     acceptance_note: str = ""
@@ -175,55 +180,19 @@ class FailureStats(Struct, omit_defaults=True):
         return self.accepted_reason == REVIEW_REASON
 
 
-class PlanFileTally(Struct, omit_defaults=True):
-    """The runs that were derived from one plan file, and the failures that it accepts.
-
-    Retries of saved examples are not counted, but one that fails creates the key in `failed`.
+class AcceptedEntries(Struct, omit_defaults=True):
+    """The entries of a file of accepted failures, when some runs were made.
 
     Attributes:
-        reasons: The reason of each entry in the file of accepted failures, by signature.
+        reasons: The reason of each entry, by signature.
         obsolete: Those of `reasons` that were obsolete before these runs. They thus stay obsolete
             when the earlier tallies are deleted.
-        passed: The number of passing runs of each configuration.
-        failed: The number of runs with each finding, by its signature and their configuration.
-        decided: The number of runs of each configuration that passed or had a violation.
-        occurrences: The circumstances of the runs with each violation, with the keys of `failed`.
-        build: The commit and the digest of the last of those runs.
-        outgrown: What each entry had seen, by its signature, if these runs clearly differ from it.
+        outgrown: What each entry had seen, by its signature, if it did not cover these runs.
     """
 
     reasons: dict[str, str] = {}
     obsolete: dict[str, str] = {}
-    passed: dict[str, RunCount] = {}
-    failed: dict[str, dict[str, RunCount]] = {}
-    decided: dict[str, RunCount] = {}
-    occurrences: dict[str, dict[str, Occurrences]] = {}
-    build: ProgramBuild = ProgramBuild()
     outgrown: dict[str, tuple[Occurrences, ...]] = {}
-
-    def add(self, later: PlanFileTally) -> None:
-        """Add the runs of a later tally, whose entries replace the earlier ones."""
-        self.reasons = later.reasons
-        self.obsolete = later.obsolete
-        self.passed = _add_counts(self.passed, later.passed)
-        for signature, counts in later.failed.items():
-            self.failed[signature] = _add_counts(self.failed.get(signature, {}), counts)
-        self.decided = _add_counts(self.decided, later.decided)
-        self.build = later.build or self.build
-        self.outgrown |= later.outgrown
-        for signature, by_configuration in later.occurrences.items():
-            known = self.occurrences.setdefault(signature, {})
-            for name, added in by_configuration.items():
-                known[name] = known[name] + added if name in known else added
-
-    def list_occurrences(self, signature: str) -> list[Occurrences]:
-        """Return how often a violation occurred in each configuration, also if that is never."""
-        by_configuration = self.occurrences.get(signature, {})
-        listed = []
-        for name, runs in sorted(self.decided.items()):
-            failed = by_configuration.get(name, Occurrences(configuration=name, runs=0))
-            listed.append(replace(failed, runs=max(runs, failed.runs)))
-        return listed
 
 
 class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
@@ -231,7 +200,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
 
     Attributes:
         exit_codes: The number of runs with each exit code.
-        passed: The number of passing runs of each configuration.
+        counts: How often each plan and episode passed, and had each failure.
         failures: The occurrences of each failure signature.
         retried: The exit codes of reruns of saved examples, by their original signature.
         campaigns: Each campaign's command and shard, such as "chaos 2/4".
@@ -243,18 +212,17 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         unaccepted: The signatures that `weaklink accept` can add to each file of accepted failures.
             Every plan that ran has an entry, or one for each cell of its matrix.
         plan_exit_codes: The number of runs with each exit code, by the name of the plan.
-        plan_files: What decides whether an acceptance is obsolete, by the keys of `unaccepted`.
+        plan_files: The entries of those files, by the keys of `unaccepted`.
         session_id: What `get_session_id` returned during these runs.
         time_use: Where a live campaign's wall time went. A session has none.
         program_names: The file names of a campaign's programs, which older signatures contain.
         programs: The file names of the programs that each plan ran.
-        builds: The runs of each build. A session may have several entries for one.
     """
 
     started: AwareDatetime
     ended: AwareDatetime
     exit_codes: dict[int, RunCount] = {}
-    passed: dict[str, RunCount] = {}
+    counts: list[Counts] = []
     failures: dict[str, FailureStats] = {}
     retried: dict[str, list[int]] = {}
     campaigns: list[str] = []
@@ -265,63 +233,40 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     untested: dict[str, list[str]] = {}
     unaccepted: dict[str, set[str]] = {}
     plan_exit_codes: dict[str, dict[int, RunCount]] = {}
-    plan_files: dict[str, PlanFileTally] = {}
+    plan_files: dict[str, AcceptedEntries] = {}
     session_id: str = ""
     time_use: TimeUse | None = None
     program_names: set[str] = set()
     programs: dict[str, set[str]] = {}
-    builds: list[BuildTally] = []
 
-    def add_run(
-        self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
-    ) -> None:
-        """Add one run's exit code, assertion coverage and failure to these statistics.
+    def add_test(self, runs: Sequence[RunResult | SavedRunSummary], scope: str = "") -> None:
+        """Count a test as one run. The first of its `runs` is the main one, and most have no other.
 
-        `signature` is the string that identifies its failure, or "" if it had none.
-
-        `directory` is the run's directory relative to the results directory, or "" if it was not
-        kept.
+        `scope` is the key of the accepted failures that applied to it, if any.
         """
-        self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
-        self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
-        self.count_plan_runs(run.plan, run.exit_code, 1)
-        merge_coverage(self.assertion_coverage, run.assertion_coverage)
-        for code in {str(gap.code) for gap in run.evidence.gaps}:
+        main = runs[0]
+        self.exit_codes[main.exit_code] = self.exit_codes.get(main.exit_code, 0) + 1
+        self.count_plan_runs(main.plan, main.exit_code, 1)
+        add_counts(self.counts, count_test(runs, get_origin(main), scope))
+        for run in runs:
+            merge_coverage(self.assertion_coverage, run.assertion_coverage)
+        codes = {str(gap.code) for gap in main.evidence.gaps}
+        if len(runs) > 1 or main.episode_table.main_run:  # Others had the episodes that it lacks.
+            codes.discard(GapCode.RUN_NOT_FINISHED)
+        for code in codes:
             self.gaps[code] = self.gaps.get(code, 0) + 1
-        # The command of a generated live run names the plan in its own directory.
-        is_original = bool(directory) and find_repeated_directory(run.reproduce) == directory
-        is_sample = is_original or not is_replay_command(run.reproduce)
-        configurations = {describe_configuration(run): 1} if is_sample else {}
-        for name in configurations:
-            self.passed.setdefault(name, 0)  # The entry also shows that the configuration ran.
-            if run.exit_code == EXIT_OK:
-                self.passed[name] += 1
-        if run.build.name:
-            self.programs.setdefault(run.plan, set()).add(run.build.name)
-        if run.build:
-            self._count_for_build(run, start_time, configurations, signature)
-        if signature:
-            self._add_failure(run, start_time, directory, signature, configurations)
+        if main.build.name:
+            self.programs.setdefault(main.plan, set()).add(main.build.name)
 
-    def add_other_finding(self, run: SavedRunSummary) -> None:
-        """Add the failure of another run of the one test that these statistics have counted."""
-        if run.signature and run.signature not in self.failures:
-            configurations = dict.fromkeys(self.passed, 1)
-            for tally in self.builds:
-                tally.failed[run.signature] = len(configurations)
-            self._add_failure(run, run.start_time, run.directory, run.signature, configurations)
-
-    def _add_failure(
-        self,
-        run: RunResult | SavedRunSummary,
-        start_time: datetime,
-        directory: str,
-        signature: str,
-        configurations: dict[str, int],
+    def add_failure(
+        self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str
     ) -> None:
+        """Record an occurrence of the failure of a run, whose test has been added.
+
+        `directory` is that of the run within the results directory, or "" if it was not kept.
+        """
         stats = FailureStats(
             runs=1,
-            configurations=configurations,
             first=start_time,
             last=start_time,
             exit_code=run.exit_code,
@@ -331,27 +276,19 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
             remedy=run.remedy,
             accepted_reason=run.accepted_reason,
             is_deterministic=is_deterministic(run),
+            has_saved_plan=bool(get_origin(run).parent),
             plans={run.plan: 1},
             accepted_plans={run.plan: 1} if run.accepted_reason else {},
         )
-        self._add_failure_stats(signature, stats)
+        self._add_failure_stats(run.signature, stats)
 
-    def _count_for_build(
-        self,
-        run: RunResult | SavedRunSummary,
-        start_time: datetime,
-        configurations: dict[str, int],
-        signature: str,
-    ) -> None:
-        build = run.build.without_details()
-        tally = next((tally for tally in self.builds if tally.build == build), None)
-        if tally is None:
-            tally = BuildTally(build, start_time)
-            self.builds.append(tally)
-        if run.exit_code == EXIT_OK:
-            tally.passed = _add_counts(tally.passed, configurations)
-        if signature:
-            tally.failed[signature] = tally.failed.get(signature, 0) + len(configurations)
+    def select_scope(self, scope: str) -> list[Counts]:
+        """Return the counts of the runs to which some accepted failures applied."""
+        return [row for row in self.counts if row.scope == scope]
+
+    def has_failure_in_scope(self, scope: str, signature: str) -> bool:
+        """Return whether one of those runs had a failure, even if it was only a retry."""
+        return any(signature in row.failures for row in self.select_scope(scope))
 
     def count_plan_runs(self, plan: str, exit_code: int, runs: int) -> None:
         """Add `runs` to the number of runs of a plan that ended with `exit_code`."""
@@ -369,12 +306,14 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         for file, signatures in self.unaccepted.items():
             self.unaccepted[file] = set(map(migrate, signatures))
         for file, former in self.plan_files.items():
-            self.plan_files[file] = PlanFileTally(
+            self.plan_files[file] = AcceptedEntries(
                 {migrate(signature): reason for signature, reason in former.reasons.items()},
                 {migrate(signature): reason for signature, reason in former.obsolete.items()},
-                former.passed,
-                {migrate(signature): counts for signature, counts in former.failed.items()},
             )
+        self.counts = [
+            replace(row, failures={migrate(name): each for name, each in row.failures.items()})
+            for row in self.counts
+        ]
 
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
         """Add `stats` to the statistics of the failure that `signature` identifies."""
@@ -391,46 +330,17 @@ def get_session_id() -> str:
     return os.environ.get("WEAKLINK_SESSION") or os.environ.get("GITHUB_RUN_ID", "")
 
 
-def describe_configuration(run: RunResult | SavedRunSummary) -> str:
-    """Return a string that identifies a run's plan, driver and command-line overrides.
-
-    Runs with the same configuration differ only in their seeds and in the code under test.
-    """
-    mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
-    return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
+def get_origin(run: RunResult | SavedRunSummary) -> RunOrigin:
+    """Return the origin of a run, also if an earlier release has saved it."""
+    if run.origin:
+        return run.origin
+    fields = derive_origin(run.plan, run.driver, run.reproduce, str(run.directory or ""))
+    return convert(fields, RunOrigin)
 
 
 def is_deterministic(run: RunResult | SavedRunSummary) -> bool:
     """Return whether a run's command always reproduces it."""
     return run.driver in (DriverKind.SIM, DriverKind.PROCESS_SIM, DriverKind.VM)
-
-
-def is_replay_command(command: str) -> bool:
-    """Return whether a command reruns a saved run or its shrunk plan.
-
-    Such runs are excluded from a plan's failure rate.
-    """
-    return bool(_RUN_DIRECTORY_PATTERN.search(command))
-
-
-def find_replayed_directory(command: str) -> str:
-    """Return the directory, within its results directory, that a command replays, or "".
-
-    >>> find_replayed_directory("weaklink replay '/my results/stale/20270105T023000.000+0000'")
-    'stale/20270105T023000.000+0000'
-    """
-    match = _REPLAYED_DIRECTORY.search(command)
-    return match[1] if match else ""
-
-
-def find_repeated_directory(command: str) -> str:
-    """Return the directory whose plan or shrunk plan a command runs, like the above, or "".
-
-    >>> find_repeated_directory("weaklink run results/stale/20270105T023000.000+0000/shrunk.yaml")
-    'stale/20270105T023000.000+0000'
-    """
-    match = _REPEATED_DIRECTORY.search(command)
-    return match[1] if match else ""
 
 
 def list_run_directories(results_dir: Path) -> list[Path]:
@@ -451,6 +361,13 @@ def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
         if run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"):
             runs.append(run)
     return sorted(runs, key=lambda run: (run.start_time, run.directory))
+
+
+def read_run_summary(run_dir: Path) -> SavedRunSummary:
+    """Load the summary of one finished run. Raise UserError if it cannot be read."""
+    run = safe_read_json(run_dir / RESULTS_FILE, SavedRunSummary)
+    run.directory = name_run(run_dir)
+    return run
 
 
 def describe_skipped_runs(results_dir: Path) -> str:
@@ -487,8 +404,9 @@ def load_tally(path: Path) -> RunTally:
     """Load a tally in any readable format. Raise UserError if it is damaged."""
     fields = {**safe_read_json(path, dict), "format_version": FORMAT_VERSION}
     try:
+        migrate_tally(fields)
         return convert(fields, RunTally, str_keys=True)
-    except ValidationError as error:
+    except (ValidationError, AttributeError, LookupError, TypeError) as error:
         raise UserError(f"{path}: {error}", code=ErrorCode.RESULTS_UNREADABLE) from None
 
 
@@ -496,7 +414,8 @@ def load_signatures(run_dir: Path) -> list[str]:
     """Return the signatures of all of a run's unexpected findings, or [] if they are unreadable."""
     signatures: list[str] = []
     with suppress(UserError):
-        for name, outcome in safe_read_json(run_dir / RESULTS_FILE, _SavedOutcomes).results.items():
+        outcomes = safe_read_json(run_dir / RESULTS_FILE, _SavedOutcomes).results
+        for name, outcome in omit_early_end(outcomes).items():
             signatures += map(str, failure_signatures({name: outcome}))
     return signatures
 
@@ -552,7 +471,8 @@ def group_into_sessions(
     groups: list[list[RunTally]] = []
     seen_work: set[tuple[str, str]] = set()
     for tally in tallies:
-        work = {(campaign, name) for campaign in tally.campaigns for name in tally.passed}
+        plans = {row.configuration for row in tally.counts if row.origin.purpose.is_sample}
+        work = set(product(tally.campaigns, plans))
         if not groups or _is_in_earlier_session(
             tally, groups[-1], is_repeat=bool(work & seen_work)
         ):
@@ -617,19 +537,17 @@ def group_into_tests(
 
 def _tally_test(main: SavedRunSummary, others: Sequence[SavedRunSummary]) -> RunTally:
     """Return statistics that count a test as one run, which has the failure of each finding."""
-    table = main.episode_table
-    if len(table.runs) > 1 or table.main_run:  # Other runs had the episodes that it lacks.
-        gaps = tuple(gap for gap in main.evidence.gaps if gap.code != GapCode.RUN_NOT_FINISHED)
-        main = replace(main, evidence=_SavedEvidence(gaps))
     ended = max(run.start_time + timedelta(seconds=run.duration_s) for run in (main, *others))
     tally = RunTally(main.start_time, ended)
     tally.session_id = main.session_id
-    tally.add_run(main, main.start_time, main.directory, main.signature)
-    runs_with_findings = {finding.run for finding in table.findings}
-    for run in others:
-        merge_coverage(tally.assertion_coverage, run.assertion_coverage)
-        if run.directory.partition("/")[2] in runs_with_findings:
-            tally.add_other_finding(run)
+    tally.add_test([main, *others])
+    runs_with_findings = {finding.run for finding in main.episode_table.findings}
+    failed = [run for run in others if run.directory.partition("/")[2] in runs_with_findings]
+    if main.accepted_reason:  # Another run may repeat its finding where that is not accepted.
+        failed = list(others)
+    for run in sorted((main, *failed), key=lambda run: bool(run.accepted_reason)):
+        if run.signature and run.signature not in tally.failures:
+            tally.add_failure(run, run.start_time, run.directory)
     return tally
 
 
@@ -640,22 +558,19 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
     more useful, for instance because its directory still exists.
     """
     exits: Counter[int] = Counter()
-    passed: Counter[str] = Counter()
     started = min(tally.started for tally in tallies)
-    session = RunTally(started, max(tally.ended for tally in tallies), exits, passed)
+    session = RunTally(started, max(tally.ended for tally in tallies), exits)
     session.session_id = tallies[-1].session_id
     for tally in tallies:
         for code, runs in tally.exit_codes.items():
             exits[code] += runs
-        for name, runs in tally.passed.items():
-            passed[name] += runs
         for plan, counts in tally.plan_exit_codes.items():
             for exit_code, runs in counts.items():
                 session.count_plan_runs(plan, exit_code, runs)
         for name, runs in tally.gaps.items():
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
-        session.builds += tally.builds
+        session.counts += tally.counts
         _add_campaign_fields(session, tally)
         for name, stats in tally.failures.items():
             session.failures[name] = (
@@ -676,8 +591,9 @@ def _add_campaign_fields(session: RunTally, tally: RunTally) -> None:
         known_gaps += [gap for gap in gaps if gap not in known_gaps]
     for file, signatures in tally.unaccepted.items():
         session.unaccepted.setdefault(file, set()).update(signatures)
-    for file, plan_file in tally.plan_files.items():
-        session.plan_files.setdefault(file, PlanFileTally()).add(plan_file)
+    for file, entries in tally.plan_files.items():
+        outgrown = session.plan_files.get(file, entries).outgrown | entries.outgrown
+        session.plan_files[file] = replace(entries, outgrown=outgrown)
     for name, codes in tally.retried.items():
         session.retried.setdefault(name, []).extend(codes)
 
@@ -699,13 +615,12 @@ def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> Failur
             not stats.accepted_reason,
             bool(stats.directory),
             stats.is_deterministic,
-            is_replay_command(stats.reproduce),
+            stats.has_saved_plan,
         ),
     )
     return replace(
         best,
         runs=preferred.runs + other.runs,
-        configurations=_add_counts(preferred.configurations, other.configurations),
         plans=_add_counts(preferred.plans, other.plans),
         accepted_plans=_add_counts(preferred.accepted_plans, other.accepted_plans),
         first=min(preferred.first, other.first),

@@ -1,9 +1,10 @@
 """Decide whether the runs with an accepted signature still look like what the user accepted.
 
-A signature names a symptom, which another bug may share. An acceptance therefore counts the
-circumstances of the failure, and each later campaign compares its own counts with those. Even an
-unchanged bug occurs in new circumstances now and then, so a difference counts only if chance does
-not explain it. docs/nightly.md#what-an-acceptance-covers has the rules.
+A signature names a symptom, which another bug may share. An acceptance therefore covers only the
+episodes that showed the failure. It also counts the failure's circumstances, and each later
+campaign compares its own counts with those. Even an unchanged bug occurs in new circumstances now
+and then, so a difference counts only if chance does not explain it.
+docs/nightly.md#what-an-acceptance-covers has the rules.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.options import OptionError, Options
 from weaklink.harness.base.text import join_truncated, pluralize
+from weaklink.harness.plan.migration import EVERY_EPISODE
 from weaklink.harness.results.fix_tracker import compute_chance_of_absence
 
 # The chance that an unchanged bug misses all its accepted circumstances. It causes a false alarm
@@ -25,8 +27,13 @@ from weaklink.harness.results.fix_tracker import compute_chance_of_absence
 MAX_CHANCE_OF_REPLACEMENT = 0.05
 # The chance that any of an unchanged bug's frequencies is reported as changed.
 MAX_CHANCE_OF_OTHER_FREQUENCY = 0.01
+# The same for a rise of its overall rate, which is what a second bug causes. Few runs cannot show
+# more, so with the limit above, an acceptance from a few runs would cover almost any rate.
+MAX_CHANCE_OF_RISE = 0.05
 # Thousands of runs would detect the small shifts that any change to a program causes.
 MIN_FREQUENCY_RATIO = 2
+
+NO_EPISODE = ""  # Stands for timed faults, and for the episodes that `fuzz` draws at random.
 
 _KINDS = ("nodes", "faults", "proofs")  # The attributes of `Occurrences` with circumstances.
 
@@ -37,40 +44,51 @@ class Circumstances(Struct, frozen=True, omit_defaults=True):
     """When, where and how a run showed a failure. Each is "" if it is unknown.
 
     Attributes:
-        faults: A phrase such as "in episode isolate", "during partition" or "after kill".
+        faults: A phrase such as "during partition" or "after kill", if there is no `episode`.
         node: A phrase such as "at a follower", about the node that answered or failed.
         proof: A phrase such as "against another read", about what the wrong result contradicts.
+        episode: The plan's episode that showed it, or NO_EPISODE.
     """
 
     faults: str = ""
     node: str = ""
     proof: str = ""
+    episode: str = NO_EPISODE
 
 
 class Occurrences(Options):
-    """How often one failure occurred in the runs of one configuration, and in which circumstances.
+    """How often one failure occurred in one configuration and episode, and in which circumstances.
 
     Attributes:
         configuration: The plan, its driver and the options on the command line.
+        episode: The plan's episode, if the failure belongs to one.
         runs: The number of runs with a verdict.
         failed: The number of those with the failure.
         faults: The number of failed runs for each value of `Circumstances.faults`. A run with
             several occurrences counts for each of their values.
         nodes: The same for `Circumstances.node`.
         proofs: The same for `Circumstances.proof`.
+        plan_digest: A digest of what the plan meant, unless an earlier release counted the runs.
     """
 
     configuration: str
+    episode: str = NO_EPISODE
     runs: _Count
     failed: _Count = 0
     faults: dict[str, _Count] = field(default_factory=dict)
     nodes: dict[str, _Count] = field(default_factory=dict)
     proofs: dict[str, _Count] = field(default_factory=dict)
+    plan_digest: str = ""
 
     @property
     def circumstances(self) -> dict[str, int]:
         """The number of failed runs for each circumstance of any kind."""
         return self.faults | self.nodes | self.proofs
+
+    def is_comparable(self, now: Occurrences) -> bool:
+        """Return whether later runs had the same episode of the same plan, as far as is known."""
+        is_same_place = (self.configuration, self.episode) == (now.configuration, now.episode)
+        return is_same_place and self.plan_digest in ("", now.plan_digest)
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each count that exceeds its total."""
@@ -103,6 +121,17 @@ class Occurrences(Options):
         )
 
 
+def list_episodes(found: Sequence[Circumstances]) -> set[str]:
+    """Return the episodes in which a run has shown a failure, which may include NO_EPISODE."""
+    return {one.episode for one in found} or {NO_EPISODE}
+
+
+def list_covered_episodes(accepted: Sequence[Occurrences]) -> frozenset[str] | None:
+    """Return the episodes in which an accepted failure was seen, or None if it may be in any."""
+    episodes = frozenset(line.episode for line in accepted if line.failed)
+    return episodes if episodes and EVERY_EPISODE not in episodes else None
+
+
 def is_listed(found: Sequence[Circumstances], accepted: Sequence[Occurrences]) -> bool:
     """Return whether all the known circumstances of a run were seen before."""
     return not list_new_circumstances(accepted, [Occurrences.from_failed_run("", found)])
@@ -122,21 +151,20 @@ def describe_change(
     """Say in a clause how a failure clearly differs from what was accepted, or return "".
 
     Args:
-        accepted: What the acceptance recorded, for each configuration.
+        accepted: What the acceptance recorded, for each configuration and episode.
         current: The same counts for one campaign.
         has_same_programs: Whether both tested the same programs. Frequencies are then not
             compared, because only the machine or the plan can have changed them.
     """
-    by_configuration = {before.configuration: before for before in accepted}
     frequencies: list[_Frequency] = []
     for now in current:
         if not now.failed:  # That may be a fix, which `FixTracker` decides.
             continue
-        if before := by_configuration.get(now.configuration):
+        if before := next((line for line in accepted if line.is_comparable(now)), None):
             frequencies += _list_frequencies(before, now)
             changes = [_describe_replacement(kind, before, now) for kind in _KINDS]
-        else:  # Other options have other faults and another rate, so only the nodes compare.
-            total = _sum_occurrences(accepted)
+        else:  # Another plan has other faults and another rate, so only the nodes compare.
+            total = _sum_occurrences([line for line in accepted if line.episode == now.episode])
             before = replace(total, runs=total.failed)
             changes = [_describe_replacement("nodes", before, replace(now, runs=now.failed))]
         if any(changes):
@@ -172,6 +200,7 @@ def _format_counts(counts: Mapping[str, int]) -> str:
 class _Frequency(NamedTuple):
     """How many runs failed in one circumstance, or in any if that is "", then and now."""
 
+    episode: str
     circumstance: str
     before: int
     runs_before: int
@@ -184,6 +213,10 @@ class _Frequency(NamedTuple):
         return higher >= MIN_FREQUENCY_RATIO * lower
 
     @property
+    def is_overall_rise(self) -> bool:
+        return not self.circumstance and self.now * self.runs_before > self.before * self.runs_now
+
+    @property
     def chance(self) -> float:
         """The probability of so large a difference in either direction, if nothing has changed."""
         return 2 * min(
@@ -193,6 +226,8 @@ class _Frequency(NamedTuple):
 
     def __str__(self) -> str:
         where = f"{self.circumstance} " if self.circumstance else ""
+        if self.episode:
+            where += f"in episode {self.episode} "
         return (
             f"it occurred {where}in {self.before:,} of {pluralize(self.runs_before, 'run')}, "
             f"but now in {self.now:,} of {self.runs_now:,}"
@@ -203,18 +238,20 @@ def _list_frequencies(before: Occurrences, now: Occurrences) -> Iterator[_Freque
     counts_before = {"": before.failed, **before.circumstances}
     counts_now = {"": now.failed, **now.circumstances}
     for name in counts_now | counts_before:
-        yield _Frequency(
-            name, counts_before.get(name, 0), before.runs, counts_now.get(name, 0), now.runs
-        )
+        earlier = counts_before.get(name, 0)
+        yield _Frequency(now.episode, name, earlier, before.runs, counts_now.get(name, 0), now.runs)
 
 
 def _describe_other_frequency(frequencies: Sequence[_Frequency]) -> str:
     """Describe the clearest change, if it is significant after the Bonferroni correction."""
     changed = [frequency for frequency in frequencies if frequency.is_large_change]
-    clearest = min(changed, key=lambda frequency: frequency.chance, default=None)
-    if clearest is None or clearest.chance * len(frequencies) >= MAX_CHANCE_OF_OTHER_FREQUENCY:
-        return ""
-    return str(clearest)
+    overall_count = sum(not frequency.circumstance for frequency in frequencies)
+    for each in sorted(changed, key=lambda frequency: frequency.chance):
+        if each.chance * len(frequencies) < MAX_CHANCE_OF_OTHER_FREQUENCY:
+            return str(each)
+        if each.is_overall_rise and each.chance * overall_count < MAX_CHANCE_OF_RISE:
+            return str(each)
+    return ""
 
 
 def compute_chance_of_excess(failed: int, runs: int, other_failed: int, other_runs: int) -> float:

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from collections import Counter
+from collections.abc import Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import Literal
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results import campaign_stats
-from weaklink.harness.results.campaign_stats import RunCount, SavedRunSummary
-from weaklink.harness.results.former_signatures import (
-    FORMAT_WITH_FILE_NAMES,
-    as_program_signature,
-    migrate_signature,
-)
+from weaklink.harness.results.campaign_stats import get_origin, read_run_summary
+from weaklink.harness.results.circumstances import NO_EPISODE
+from weaklink.harness.results.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.results.former_signatures import as_program_signature
 from weaklink.harness.results.lookup import find_results_directory
+from weaklink.harness.results.run_counts import (
+    Counts,
+    RunCount,
+    count_failures,
+    format_configuration,
+    select_samples,
+)
 from weaklink.harness.results.run_directory import (
     RESULTS_FILE,
     read_file_format,
@@ -27,6 +32,7 @@ from weaklink.harness.results.run_directory import (
     safe_read_json,
     write_json,
 )
+from weaklink.harness.results.run_origin import Purpose, RunKey
 
 RATE_FILE = "failure-rate.json"  # In the directory of a run that was shrunk.
 
@@ -92,78 +98,75 @@ def count_earlier_runs(run_dir: Path) -> FailureRate:
     """Return the rate of a failure whose plan was not measured, from the runs that found it.
 
     The run was kept because it failed, so the passing runs around it must count too. Other failing
-    runs count only within one campaign of unchanged plans: elsewhere, their plan or their build may
-    have been another, which failed more often.
+    runs count only within one campaign of the same plan: elsewhere, their build may have been
+    another, which failed more often. A pass can only lower the rate, so any of that name counts.
     """
     results_dir = find_results_directory(run_dir)
-    run = safe_read_json(run_dir / RESULTS_FILE, SavedRunSummary)
-    configuration = campaign_stats.describe_configuration(run)
-    name = "/".join(run_dir.resolve().parts[-2:])
-    is_generated = run.plan.startswith(campaign_stats.FUZZ_PLAN_PREFIX)
-    has_own_plan = is_generated or campaign_stats.is_replay_command(run.reproduce)
+    run = read_run_summary(run_dir)
+    origin = get_origin(run)
+    configuration = format_configuration(run.plan, origin)
     campaigns = campaign_stats.load_tallies(results_dir).values()
-    signature = run.signature
-    if run.format_version == FORMAT_WITH_FILE_NAMES:
-        signature = migrate_signature(signature, campaign_stats.list_program_names(campaigns))
+    run.migrate_signatures(campaign_stats.list_program_names(campaigns))
     for campaign in campaigns:
-        if name in campaign.directories:
-            stats = campaign.failures.get(signature)
+        if run.directory in campaign.directories:
             failed = 1
-            if stats and not has_own_plan:
-                failed = stats.configurations.get(configuration) or 1
-            return FailureRate(failed, failed + campaign.passed.get(configuration, 0))
+            if origin.purpose is Purpose.SAMPLE:  # Any other run has a plan of its own.
+                subject = (origin.key, origin.purpose)
+                failed = count_failures(campaign.counts, run.signature)[subject] or 1
+            rows = [row for row in campaign.counts if row.configuration == configuration]
+            return FailureRate(failed, failed + _count_most_passes(rows, run.signature))
 
     earlier_passes = [
         other
         for other in campaign_stats.load_run_summaries(results_dir)
         if not other.exit_code
-        and other.directory < name
-        and campaign_stats.describe_configuration(other) == configuration
+        and other.directory < run.directory
+        and format_configuration(other.plan, get_origin(other)) == configuration
     ]
     return FailureRate(1, 1 + len(earlier_passes))
 
 
-def count_later_runs(plan_file: Path, scope_key: str, signature: str) -> FailureRate:
+def _count_most_passes(rows: Sequence[Counts], signature: str) -> int:
+    """Return the passes of the whole plan, or of an episode with the failure if it has more."""
+    passes = Counter[str]()
+    for row in select_samples(rows):
+        passes[row.episode] += row.passed
+    episodes = [row.episode for row in rows if signature in row.failures]
+    return max(passes[episode] for episode in (NO_EPISODE, *episodes))
+
+
+def count_later_runs(run_dir: Path, key: RunKey, signature: str) -> FailureRate:
     """Count the runs that `chaos` has made of a run's saved plan, with the programs that failed.
 
-    `scope_key` is what the campaigns' tallies call that file.
+    `key` is that of the saved plan, and `signature` begins with the system.
     """
-    run = safe_read_json(plan_file.with_name(RESULTS_FILE), SavedRunSummary)
-    configuration = _describe_saved_plan(run)
-    saved_at = datetime.fromtimestamp(plan_file.stat().st_mtime).astimezone()
-    rate = FailureRate(0, 0)
-    for campaign in campaign_stats.load_tallies(find_results_directory(plan_file.parent)).values():
-        tally = campaign.plan_files.get(scope_key)
-        is_chaos = any(name.startswith("chaos") for name in campaign.campaigns)
-        if not (tally and is_chaos and campaign.started > saved_at):
-            continue
-        if tally.build.has_same_programs(run.build):
-            failed = sum(
-                counts.get(configuration, 0)
-                for name, counts in tally.failed.items()
-                if name.endswith(f": {signature}")  # It begins with the system.
-            )
-            rate += FailureRate(failed, max(failed, tally.decided.get(configuration, 0)))
-    return rate
+    build = read_run_summary(run_dir).build
+    rows = [
+        row
+        for campaign in campaign_stats.load_tallies(find_results_directory(run_dir)).values()
+        for row in campaign.counts
+        if row.subject == (key, Purpose.RERUN) and row.build.has_same_programs(build)
+    ]
+    failed = count_failures(rows, signature).total()
+    runs = sum(row.decided for row in rows if row.episode == NO_EPISODE)
+    return FailureRate(failed, max(failed, runs))
 
 
 def find_repeated_run(run_dir: Path) -> Path | None:
     """Return the run whose failure `run_dir` showed again with its unchanged plan, if any."""
-    run = safe_read_json(run_dir / RESULTS_FILE, SavedRunSummary)
-    name = campaign_stats.find_repeated_directory(run.reproduce)
-    original_dir = run_dir.parent.parent / name
-    if not (name and (original_dir / RESULTS_FILE).is_file()) or original_dir == run_dir:
+    run = read_run_summary(run_dir)
+    origin = get_origin(run)
+    _, _, parent_name = origin.parent.partition("/")
+    if origin.purpose not in (Purpose.RERUN, Purpose.RETRY):
         return None
-    original = safe_read_json(original_dir / RESULTS_FILE, SavedRunSummary)
-    is_unchanged = campaign_stats.describe_configuration(run) == _describe_saved_plan(original)
+    original_dir = run_dir.parent.parent / origin.parent
+    if not (RUN_DIRECTORY_NAME.fullmatch(parent_name) and (original_dir / RESULTS_FILE).is_file()):
+        return None
+    original = read_run_summary(original_dir)
+    is_unchanged = not origin.options and origin.key.driver == get_origin(original).key.driver
     # Both ran the same system, but format 1 gave a program another name.
     is_same = as_program_signature(run.signature) == as_program_signature(original.signature)
     return original_dir if is_unchanged and is_same else None
-
-
-def _describe_saved_plan(run: SavedRunSummary) -> str:
-    """Return the configuration of a run's saved plans, which already contain its overrides."""
-    return campaign_stats.describe_configuration(replace(run, reproduce=""))
 
 
 def _hash_file(path: Path) -> str:

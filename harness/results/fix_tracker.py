@@ -10,6 +10,7 @@ import math
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 # Chance no longer explains a failure's absence if it is less likely than this.
 MAX_CHANCE_OF_ABSENCE = 0.001
@@ -41,34 +42,34 @@ class FixTracker:
     """Counts the runs with and without one failure, from session to session.
 
     Only passing runs are evidence that a failure is absent, because another failure may mask it.
-    They count only in the configurations in which the failure has occurred.
+    They count only for the subjects, such as a plan, in which the failure has occurred.
 
     Attributes:
-        failed: The number of failing runs, by configuration.
+        failed: The number of failing runs, by subject.
         passed: The number of passing runs up to the last session with the failure.
         passed_since: The number of passing runs after that session.
         is_fixed: Whether chance no longer explains those passes. Only an occurrence resets it.
     """
 
     def __init__(self) -> None:
-        self.failed: Counter[str] = Counter()
-        self.passed: Counter[str] = Counter()
-        self.passed_since: Counter[str] = Counter()
+        self.failed: Counter[Any] = Counter()
+        self.passed: Counter[Any] = Counter()
+        self.passed_since: Counter[Any] = Counter()
         self.is_fixed = False
 
     def add_session(
-        self, failed: Mapping[str, int], passed: Mapping[str, int], retry_exit_codes: Sequence[int]
+        self, failed: Mapping[Any, int], passed: Mapping[Any, int], retry_exit_codes: Sequence[int]
     ) -> None:
         """Count the runs of the next session.
 
         Args:
-            failed: The number of runs with the failure, by configuration.
-            passed: The number of passing runs, by configuration.
+            failed: The number of runs with the failure, by subject.
+            passed: The number of passing runs, by subject.
             retry_exit_codes: The results of the failure's saved examples. Unless all of them
                 passed, this session cannot show that the failure is fixed.
         """
         self.failed.update(failed)
-        relevant_passes = {config: passed.get(config, 0) for config in self.failed}
+        relevant_passes = {subject: passed.get(subject, 0) for subject in self.failed}
         if failed:
             if not self.is_fixed:  # Passes while it was fixed must not lower its rate.
                 self.passed.update(self.passed_since)
@@ -81,7 +82,7 @@ class FixTracker:
             self.is_fixed = True
 
     def estimate_passes_needed(self) -> int | None:
-        """Estimate the missing passes, if the configurations that failed run equally often.
+        """Estimate the missing passes, if the subjects that failed run equally often.
 
         Returns:
             The number of runs, or None if no run has shown the failure.
@@ -95,9 +96,9 @@ class FixTracker:
         """Return the probability of the passes since the last failure, if nothing was fixed."""
         return math.prod(
             compute_chance_of_absence(
-                failed, self.passed[config], self.passed_since[config] + more_passes
+                failed, self.passed[subject], self.passed_since[subject] + more_passes
             )
-            for config, failed in self.failed.items()
+            for subject, failed in self.failed.items()
         )
 
     def _is_absence_significant(self, more_passes: int = 0) -> bool:

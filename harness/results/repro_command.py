@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 
+_TEST_COUNT = "test_count="
+
 
 def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
     """Return the shell command that reruns this plan with the same seed and overrides."""
@@ -29,25 +31,31 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
             "0s",
         ]
     argv += ["--seed", str(plan.seed)]
-    assignments = _list_assignments(plan, overrides)
-    counts = [assignment for assignment in assignments if assignment.startswith("test_count=")]
+    counts = [text for text in _list_assignments(plan, overrides) if text.startswith(_TEST_COUNT)]
     # An option may have replaced a larger count in the plan file.
     if plan.test_count > 1 or overrides.test_count is not None or counts:
         argv += ["--test-count", "1"]
+    argv += list_test_options(plan, overrides)
+    for code in overrides.accept_gaps:
+        argv += ["--accept-gap", code]
+    if overrides.results_dir != Path("results"):
+        argv += ["--results-dir", str(overrides.results_dir)]
+    return format_env_prefix(plan.shell_variables) + shlex.join(argv)
+
+
+def list_test_options(plan: Plan, overrides: PlanOverrides) -> list[str]:
+    """Return the arguments that change what the runs of a plan do, apart from their driver."""
+    argv = []
     if overrides.hosts is not None:
         argv += ["--hosts", overrides.hosts]
     if overrides.time_limit is not None:
         argv += ["--time-limit", overrides.time_limit]
-    for assignment in assignments:
-        if assignment not in counts:
+    for assignment in _list_assignments(plan, overrides):
+        if not assignment.startswith(_TEST_COUNT):
             argv += ["--set", assignment]
-    for code in overrides.accept_gaps:
-        argv += ["--accept-gap", code]
     for episode in overrides.episodes:
         argv += ["--episode", episode]
-    if overrides.results_dir != Path("results"):
-        argv += ["--results-dir", str(overrides.results_dir)]
-    return format_env_prefix(plan.shell_variables) + shlex.join(argv)
+    return argv
 
 
 def format_episode_command(plan: Plan, overrides: PlanOverrides) -> str:

@@ -27,6 +27,7 @@ from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.replay_result import ReplayResult
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.run_origin import RunOrigin
 from weaklink.nemesis.recorded.episodes import EpisodeTotals, RecordedEpisode
 from weaklink.nemesis.recorded.overlaps import FaultPair
 
@@ -105,10 +106,12 @@ class RunResult(RunObservations, frozen=True):
         time_use: Where the wall time went, if the run was live and had no error.
         nearby_faults: The lines of a timeline of the main violation and the faults near it.
         build: The commit, and the digest of the programs that ran.
-        circumstances: Those of the occurrences of each unexpected violation, by signature.
+        circumstances: Those of the occurrences of each unexpected finding, by signature, if a
+            check has failed.
         episode_table: The verdicts of the episodes, and the distinct findings. If the test
             continued with other clusters after this run had failed, it covers their runs too.
         logged_errors: The exceptions, panics and aborts in the nodes' logs, also of those runs.
+        origin: What the run tested, and why. It is None if an earlier release saved the result.
     """
 
     plan: str
@@ -142,6 +145,7 @@ class RunResult(RunObservations, frozen=True):
     circumstances: Mapping[str, tuple[Circumstances, ...]] = {}
     episode_table: EpisodeTable = EpisodeTable()
     logged_errors: tuple[LoggedError, ...] = ()
+    origin: RunOrigin | None = None
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

@@ -23,21 +23,30 @@ from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_c
 from weaklink.harness.plan.migration import FORMAT_VERSION, reject_newer_format
 from weaklink.harness.results import campaign_stats
 from weaklink.harness.results.acceptance_history import AcceptanceStatus, track_acceptances
-from weaklink.harness.results.build_history import FailureOrigin, find_origin
-from weaklink.harness.results.campaign_stats import FailureStats, RunTally, SavedRunSummary
-from weaklink.harness.results.fix_tracker import (
-    MAX_CHANCE_OF_ABSENCE,
-    FixTracker,
-    compute_chance_of_absence,
+from weaklink.harness.results.build_history import FailureOrigin, find_first_build
+from weaklink.harness.results.campaign_stats import (
+    FailureStats,
+    RunTally,
+    SavedRunSummary,
+    get_origin,
 )
+from weaklink.harness.results.fix_tracker import MAX_CHANCE_OF_ABSENCE, compute_chance_of_absence
 from weaklink.harness.results.former_signatures import FORMAT_WITH_FILE_NAMES, migrate_signature
 from weaklink.harness.results.program_build import shorten_hash
+from weaklink.harness.results.run_counts import (
+    SignatureTracker,
+    count_failures,
+    count_passes,
+    find_sites,
+    select_samples,
+)
 from weaklink.harness.results.run_directory import (
     FAILURE_REPORT_FILE,
     VersionedFile,
     find_first_plot,
     safe_read_json,
 )
+from weaklink.harness.results.run_origin import Purpose
 from weaklink.harness.results.unrelated_programs import separate_programs
 
 FAILURES_FILE = "failures.json"
@@ -266,8 +275,7 @@ def load_triage(
         campaigns.update(unsaved)
     program_names |= campaign_stats.list_program_names(campaigns.values())
     for run in runs:
-        if run.format_version == FORMAT_WITH_FILE_NAMES:
-            run.signature = migrate_signature(run.signature, program_names)
+        run.migrate_signatures(program_names)
     tallies = campaign_stats.group_into_sessions(
         campaigns.values(),
         _omit_repeats(_mark_accepted_reproductions(results_dir, runs, campaigns.values())),
@@ -275,8 +283,17 @@ def load_triage(
     )
     if not tallies:
         return TriageReport((), (), tuple(runs))
-    shared_signatures = separate_programs(tallies, runs)
     acceptances = track_acceptances(tallies)
+    latest = tallies[-1]
+    entries = [entry for entry in acceptances[-1] if entry.file in latest.plan_files]
+    obsolete = [entry for entry in entries if entry.is_obsolete]
+    unseen = [
+        entry
+        for entry in entries
+        if not entry.is_obsolete and not latest.has_failure_in_scope(entry.file, entry.signature)
+    ]
+
+    shared_signatures = separate_programs(tallies, runs)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
         records = read_failure_records(results_dir / FAILURES_FILE, program_names)
@@ -306,14 +323,6 @@ def load_triage(
         )
     )
 
-    latest = tallies[-1]
-    entries = [entry for entry in acceptances[-1] if entry.file in latest.plan_files]
-    obsolete = [entry for entry in entries if entry.is_obsolete]
-    unseen = [
-        entry
-        for entry in entries
-        if not entry.is_obsolete and entry.signature not in latest.plan_files[entry.file].failed
-    ]
     return TriageReport(
         groups=tuple(groups),
         sessions=tuple(map(_summarize_session, tallies)),
@@ -331,8 +340,9 @@ def _omit_repeats(runs: Sequence[SavedRunSummary]) -> list[SavedRunSummary]:
     signatures = {run.directory: run.signature for run in runs if run.signature}
 
     def is_repeat(run: SavedRunSummary) -> bool:
-        original = campaign_stats.find_replayed_directory(run.reproduce)
-        return original != run.directory and signatures.get(original) == run.signature
+        origin = get_origin(run)
+        is_replay = origin.purpose is Purpose.REPLAY and origin.parent != run.directory
+        return is_replay and signatures.get(origin.parent) == run.signature
 
     return [run for run in runs if not is_repeat(run)]
 
@@ -353,16 +363,40 @@ def _mark_accepted_reproductions(
     entries = track_acceptances(sessions)[-1]
     accepted = {entry.signature for entry in entries if not entry.is_obsolete}
 
+    accepted_sites = {
+        (signature, row.episode)
+        for tally in campaigns
+        for row in tally.counts
+        for signature in row.failures
+        if signature not in tally.unaccepted.get(row.scope, ())
+    }
+
     marked = list(runs)
     for index, run in enumerate(runs):
         original = originals.get(_identify_failure(run))
         if original is None or run.directory in searched or run.signature not in accepted:
+            continue
+        if not _has_same_place(run, original, accepted_sites):
             continue
         findings = set(campaign_stats.load_signatures(results_dir / run.directory))
         known = set(campaign_stats.load_signatures(results_dir / original.directory))
         if findings and findings <= known:
             marked[index] = replace(run, accepted_reason=original.accepted_reason)
     return marked
+
+
+def _has_same_place(
+    run: SavedRunSummary, original: SavedRunSummary, accepted_sites: Collection[tuple[str, str]]
+) -> bool:
+    """Return whether a run failed in the plan file of `original`, and only in accepted episodes."""
+    origins = [get_origin(run), get_origin(original)]
+    files = {each.key.plan for each in origins if each.key.content and not each.parent}
+    return len(files) < 2 and all(
+        (signature, one.episode) in accepted_sites
+        for signature, circumstances in run.circumstances.items()
+        for one in circumstances
+        if one.episode
+    )
 
 
 def _identify_failure(run: SavedRunSummary) -> tuple[str, frozenset[tuple[str, str]], str]:
@@ -395,7 +429,7 @@ class _FailureTracker:
     def __init__(self, signature: str, *, is_known: bool) -> None:
         self.signature = signature
         self.state = ONGOING if is_known else ""
-        self.fix = FixTracker()
+        self.fix = SignatureTracker(signature)
         self.onset: RunTally | None = None
         self._differed_from_acceptance = False
 
@@ -414,7 +448,7 @@ class _FailureTracker:
         retried = session.retried.get(self.signature, [])
         entries = [entry for entry in acceptances if entry.signature == self.signature]
         stats = session.failures.get(self.signature)
-        self.fix.add_session(stats.configurations if stats else {}, session.passed, retried)
+        self.fix.add_rows(session.counts, retried)
         if stats:
             has_changed = stats.differs_from_acceptance and not self._differed_from_acceptance
             self._differed_from_acceptance = stats.differs_from_acceptance
@@ -430,7 +464,7 @@ class _FailureTracker:
         is_accepted = any(not entry.is_obsolete for entry in entries)
         if self.state == RESOLVED or (self.fix.is_fixed and not is_accepted):
             self.state = RESOLVED
-        elif retried or any(session.passed.get(config) for config in self.fix.failed):
+        elif retried or count_passes(session.counts, self.fix.sites).total():
             self.state = NOT_SEEN
         else:
             self.state = NOT_RUN
@@ -453,13 +487,12 @@ def _find_origin(tracker: _FailureTracker, tallies: Sequence[RunTally]) -> Failu
     if tracker.onset is None:
         return None
     earlier = takewhile(lambda session: session is not tracker.onset, tallies)
-    builds = [build for session in earlier for build in session.builds]
-    return find_origin(tracker.signature, tracker.fix.failed, builds, tracker.onset.builds)
+    rows = [row for session in earlier for row in session.counts]
+    return find_first_build(tracker.signature, tracker.fix.sites, rows, tracker.onset.counts)
 
 
 def _has_returned_in(session: RunTally, entry: AcceptanceStatus) -> bool:
-    tally = session.plan_files.get(entry.file)
-    return entry.is_obsolete and tally is not None and entry.signature in tally.failed
+    return entry.is_obsolete and session.has_failure_in_scope(entry.file, entry.signature)
 
 
 def _build_failure_group(
@@ -563,7 +596,7 @@ def _explain_state(
                 "different bug."
             )
         elif tracker.state == ONGOING and (
-            plans := _format_newly_failing_plans(sightings, tallies)
+            plans := _format_newly_failing_plans(tracker.signature, tallies)
         ):
             sentences.append(
                 f"This failure is new in {plans}, which used to pass, so this may be "
@@ -573,11 +606,11 @@ def _explain_state(
 
     sentences = [f"Seen in {pluralize(runs, 'run')}, last on {format_day_and_time(stats.last)}."]
     if tracker.state == NOT_RUN:
-        was_run = any(config in session.passed for config in tracker.fix.failed)
+        was_run = any(row.subject in tracker.fix.failed for row in session.counts)
         plans = "the plans that showed this failure"
         return [
             *sentences,
-            f"No run of {plans} passed." if was_run else f"None of {plans} was run.",
+            f"No run of {plans} passed." if was_run else f"None of {plans} was run unchanged.",
         ]
     failed = tracker.fix.failed.total()
     passed = tracker.fix.passed_since.total()
@@ -599,30 +632,28 @@ def _explain_state(
     return sentences
 
 
-def _format_newly_failing_plans(
-    sightings: Sequence[FailureStats], tallies: Sequence[RunTally]
-) -> str:
+def _format_newly_failing_plans(signature: str, tallies: Sequence[RunTally]) -> str:
     """Return the comma-separated names of the plans in which a known failure is new.
 
     A plan is listed only if chance is unlikely to explain its earlier passes, given how often it
     fails now. This suggests a second bug with the same symptoms.
 
-    `sightings` has the failure's statistics from each test session that showed it. `tallies` has
-    the run counts of all sessions. Both are ordered oldest first.
+    `tallies` has the statistics of all sessions, oldest first.
     """
-    *earlier_sightings, latest_sighting = sightings
-    *earlier_sessions, latest_session = tallies
-    if not earlier_sightings:
+    earlier = select_samples(row for session in tallies[:-1] for row in session.counts)
+    latest = select_samples(tallies[-1].counts)
+    failed_earlier = count_failures(earlier, signature)
+    if not failed_earlier:
         return ""
-    plans = []
-    for config, failed in latest_sighting.configurations.items():
-        if any(config in sighting.configurations for sighting in earlier_sightings):
-            continue
-        passed = latest_session.passed.get(config, 0)
-        passed_earlier = sum(session.passed.get(config, 0) for session in earlier_sessions)
-        if compute_chance_of_absence(failed, passed, passed_earlier) < MAX_CHANCE_OF_ABSENCE:
-            plans.append(config.partition(" ")[0])
-    return ", ".join(plans)
+    sites = find_sites(latest, signature)
+    passed = count_passes(latest, sites)
+    passed_earlier = count_passes(earlier, sites)
+    new_subjects = set()
+    for subject, failed in count_failures(latest, signature).items():
+        chance = compute_chance_of_absence(failed, passed[subject], passed_earlier[subject])
+        if subject not in failed_earlier and chance < MAX_CHANCE_OF_ABSENCE:
+            new_subjects.add(subject)
+    return ", ".join(dict.fromkeys(row.plan for row in latest if row.subject in new_subjects))
 
 
 def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: str) -> str:
@@ -650,7 +681,7 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
     codes = (EXIT_OK, EXIT_FAILED, EXIT_UNKNOWN, EXIT_ERROR)
     passed, failed, unknown, errored = (tally.exit_codes.get(code, 0) for code in codes)
     runs = sum(tally.exit_codes.values())
-    commits = dict.fromkeys(shorten_hash(one.build.commit) for one in tally.builds)
+    commits = dict.fromkeys(shorten_hash(row.build.commit) for row in tally.counts)
     return SessionSummary(
         tally.started,
         tally.ended,

@@ -47,7 +47,15 @@ def separate_programs(sessions: Sequence[RunTally], runs: Sequence[SavedRunSumma
             for subject, names in plans.items():
                 own_signature = subject + signature.removeprefix(PROGRAM_SUBJECT)
                 session.failures[own_signature] = _select_plans(stats, names, examples)
+                _rename_counted_failure(session, names, signature, own_signature)
     return split
+
+
+def _rename_counted_failure(session: RunTally, plans: Collection[str], old: str, new: str) -> None:
+    for index, row in enumerate(session.counts):
+        if row.plan in plans and old in row.failures:
+            failures = {new if name == old else name: each for name, each in row.failures.items()}
+            session.counts[index] = replace(row, failures=failures)
 
 
 def _identify_programs(sessions: Sequence[RunTally]) -> dict[str, str]:
@@ -92,10 +100,8 @@ def _select_plans(
         plans=counts,
         accepted_plans=accepted,
         accepted_reason=reason,
-        configurations=_select_counts(stats.configurations, plans),
     )
 
 
 def _select_counts(counts: Mapping[str, int], plans: Collection[str]) -> dict[str, int]:
-    """Return the counts whose key is one of `plans`, or a configuration of one."""
-    return {key: count for key, count in counts.items() if key.partition(" --driver ")[0] in plans}
+    return {plan: count for plan, count in counts.items() if plan in plans}

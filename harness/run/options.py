@@ -8,13 +8,17 @@ from enum import StrEnum
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.checker.interface import CheckResult, ViolationAlarm
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.driver import DriverConfigHook, StatusCallback
+from weaklink.harness.plan.overrides import PlanOverrides
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.circumstances import Occurrences
 from weaklink.harness.results.episode_table import EpisodeFinding, EpisodeTable
+from weaklink.harness.results.run_origin import RunOrigin, trace_origin
 from weaklink.harness.results.run_result import RunResult
 
 
@@ -55,6 +59,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
 
     Attributes:
         results_dir: The results directory. None saves nothing.
+        origin: What the run tests, and why. By default, a saved run is a sample of its plan.
         retention: Which runs to save there.
         plot: Whether every report has the timeline, latency and rate plots.
         record: Whether a report has messages and states even if there is no violation.
@@ -62,8 +67,11 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         findings_only: Whether each check ends as soon as its findings, which determine the
             signature, are final. Other consistency levels and partial linearizations are omitted.
         known_failures: Signatures of failures that were already reported. Such a run gets no
-            report, and may be discarded if it is accepted or its seed reproduces it.
+            report, and may be discarded if its seed reproduces it.
         accepted_failures: The user's reason for each signature that does not fail a search.
+        accepted_episodes: The only episodes in which some of those signatures are accepted.
+        known_accepted: The accepted signatures that have a saved run. An accepted run with no
+            others is discarded.
         wanted_examples: What was seen of some accepted signatures. A run that shows one in other
             circumstances is saved, even if the failure is known.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
@@ -86,6 +94,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     """
 
     results_dir: Path | None = None
+    origin: RunOrigin | None = None
     retention: Retention = Retention.ALL
     plot: bool = False
     record: bool = False
@@ -93,6 +102,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     findings_only: bool = False
     known_failures: Collection[str] = ()
     accepted_failures: Mapping[str, str] = {}
+    accepted_episodes: Mapping[str, Collection[str]] = {}
+    known_accepted: Collection[str] = ()
     wanted_examples: Mapping[str, Sequence[Occurrences]] = {}
     replay_failure: bool = False
     earlier_findings: Sequence[EpisodeFinding] = ()
@@ -107,3 +118,9 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     on_alarm: Callable[[ViolationAlarm], None] | None = None
     on_table: Callable[[EpisodeTable], None] | None = None
     on_checked: Callable[[History, Mapping[str, CheckResult]], None] | None = None
+
+    def with_origin(self, plan: Plan) -> RunOptions:
+        """Return these options, with the default origin of a plan if its run needs one."""
+        if self.origin or self.results_dir is None:
+            return self
+        return replace(self, origin=trace_origin(plan, PlanOverrides()))

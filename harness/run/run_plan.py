@@ -16,13 +16,15 @@ from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.build.build import RunnableTest, build_plan
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.check.accepted_failures import put_new_finding_first
+from weaklink.harness.check.accepted_failures import put_new_finding_first, select_covering_reasons
+from weaklink.harness.check.failure_circumstances import find_circumstances
 from weaklink.harness.check.finished_run import FinishedRun
 from weaklink.harness.check.run_checks import start_checks
 from weaklink.harness.check.stored_files import find_file_kinds
 from weaklink.harness.history.op import Op
 from weaklink.harness.interfaces.driver import DriverStatus, StatusCallback
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.outcomes import compare_all_with_expected
 from weaklink.harness.results.replay_result import ReplayResult, ReplayStatus
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.build_identity import identify_build
@@ -45,9 +47,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     start = RunStart(options.started or datetime.now().astimezone(), time.monotonic())
     if isinstance(runnable, Plan) and runnable.has_standard_test:
         runnable = build_plan(runnable)  # The saved plan must list the episodes.
-    if options.accepted_failures:
-        runnable = _continue_past_failures(runnable)
     plan = as_plan(runnable)
+    options = options.with_origin(plan)
     saver = RunSaver(plan, options, start.date)
 
     with ExitStack() as cleanup:
@@ -93,14 +94,6 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         return saver.finish(run, check_results, result)
 
 
-def _continue_past_failures(runnable: Plan | BuiltPlan) -> Plan | BuiltPlan:
-    """Return a plan in which an accepted failure cannot keep the later episodes from running."""
-    plan = as_plan(runnable)
-    if plan.stops_at_violation or not plan.stops_after_failed_visit:
-        return runnable
-    return replace(plan, stop_on="never")
-
-
 def _follow_run(test: RunnableTest, options: RunOptions) -> StatusCallback | None:
     """Return the callback for the run's progress, which also passes on its first violation."""
     online = test.online_checks
@@ -135,8 +128,13 @@ def _check_history(
         options.on_verdict(summarize_verdicts(run, suite.results | other_results, start))
 
     explained = suite.explain(findings_only=options.findings_only) | other_results
+    reasons = options.accepted_failures
+    if options.accepted_episodes:
+        outcomes = compare_all_with_expected(explained, run.plan)
+        circumstances = find_circumstances(run.plan, run.history, explained, outcomes)
+        reasons = select_covering_reasons(reasons, options.accepted_episodes, circumstances)
     check_results = {
-        name: put_new_finding_first(run.plan, name, result, options.accepted_failures)
+        name: put_new_finding_first(run.plan, name, result, reasons)
         for name, result in explained.items()
     }
     if options.on_checked:
@@ -149,4 +147,5 @@ def _should_replay(plan: Plan, options: RunOptions, result: RunResult) -> bool:
         return False
     if result.episode_table.only_repeats(options.earlier_findings):
         return False
-    return result.exit_code == EXIT_FAILED and result.signature not in options.known_failures
+    known = options.known_accepted if result.accepted_reason else options.known_failures
+    return result.exit_code == EXIT_FAILED and result.signature not in known

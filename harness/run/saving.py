@@ -171,7 +171,7 @@ class RunSaver:
     def _is_known(self, result: RunResult) -> bool:
         if result.accepted_reason:
             signatures = list_violation_signatures(self._plan, result.results)
-            is_known = signatures.issubset(self._options.known_failures)
+            is_known = signatures.issubset(self._options.known_accepted)
             return is_known and not self._is_wanted_example(result)
         return result.signature in self._options.known_failures
 

@@ -137,7 +137,8 @@ def plan_next_run(
     shared_count = len(_list_shared_visits(visits))
     has_failed = result.episode_table.findings or (outcome and outcome.leaves_damage)
     needs_fresh_cluster = result.episodes.is_complete and shared_count < len(visits)
-    if not (has_failed or needs_fresh_cluster) or (has_failed and plan.stops_at_violation):
+    must_stop = has_failed and plan.stops_at_violation and not result.accepted_reason
+    if must_stop or not (has_failed or needs_fresh_cluster):
         return None
     remaining = visits[min(last.header.number, shared_count) :]
     if outcome and outcome.leaves_damage and remaining:
@@ -151,11 +152,20 @@ def plan_next_run(
     if remaining and all(visit.is_final for visit in remaining):
         # The test has met or missed these, and each of its last runs is too brief to meet them.
         thresholds = replace(thresholds, min_ok_ops=0, reads_per_node=0)
+    deadline = plan.episode_deadline
+    if deadline is not None:
+        deadline -= result.episodes.duration
+        if remaining and deadline <= 0:
+            return None
+    short_waits = plan.short_waits
+    if not result.accepted_reason:  # Otherwise the test may still pass, so every wait counts.
+        short_waits = _shorten_waits(short_waits, outcome, earlier)
     return replace(
         keep_visits(keep_load(plan, earlier.load), system, remaining),
         thresholds=thresholds,
         time_limit=min(plan.time_limit, LATER_TIME_LIMIT),
-        short_waits=_shorten_waits(plan.short_waits, outcome, earlier),
+        short_waits=short_waits,
+        episode_deadline=deadline,
     )
 
 
@@ -205,7 +215,11 @@ def _choose_short_wait(wait: Wait, table: EpisodeTable) -> Nanos:
 
 
 def choose_main_run(results: Sequence[RunResult]) -> RunResult:
-    """Return the run that stands for a test: the first that failed, or else the worst."""
+    """Return the run that stands for a test: the first that failed, or else the worst.
+
+    An accepted run stands for it only if all others have passed or are accepted too.
+    """
+    results = [run for run in results if run.exit_code and not run.accepted_reason] or results
     exit_codes = [result.exit_code for result in results]
     exit_code = EXIT_FAILED if EXIT_FAILED in exit_codes else combine_exit_codes(exit_codes)
     return results[exit_codes.index(exit_code)]

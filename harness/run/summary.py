@@ -19,7 +19,11 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, combine_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.check import run_gaps
-from weaklink.harness.check.accepted_failures import format_signature, mark_accepted_checks
+from weaklink.harness.check.accepted_failures import (
+    format_signature,
+    mark_accepted_checks,
+    select_covering_reasons,
+)
 from weaklink.harness.check.check_suite import note_omissions
 from weaklink.harness.check.episode_verdicts import tabulate_run
 from weaklink.harness.check.failure_circumstances import find_circumstances
@@ -48,6 +52,7 @@ from weaklink.harness.results.outcomes import (
     failure_signatures,
     get_accepted_reason,
     get_main_remedy,
+    omit_early_end,
     primary_failures,
 )
 from weaklink.harness.results.run_result import RunResult
@@ -89,7 +94,14 @@ def build_run_result(
     verdicts = summarize_verdicts(run, check_results, start)
     plan = run.plan
     history = run.history
-    outcomes = mark_accepted_checks(plan, verdicts.results, options.accepted_failures)
+    outcomes = verdicts.results
+    if options.accepted_failures and plan.stops_after_failed_visit:
+        outcomes = omit_early_end(outcomes)  # The search sees to it that the other episodes run.
+    circumstances = find_circumstances(plan, history, check_results, outcomes)
+    reasons = select_covering_reasons(
+        options.accepted_failures, options.accepted_episodes, circumstances
+    )
+    outcomes = mark_accepted_checks(plan, outcomes, reasons)
     system = run.test.driver_config.system
     node_kinds = get_system_traits(plan.system.name).node_kinds
     fault_names = {
@@ -123,7 +135,8 @@ def build_run_result(
         episode_table=tabulate_run(plan, history, check_results, outcomes, run.logged_errors),
         logged_errors=run.logged_errors,
         nearby_faults=describe_faults_near_violation(history, check_results, outcomes),
-        circumstances=find_circumstances(plan, history, check_results, outcomes),
+        circumstances=circumstances,
+        origin=options.origin,
         trigger_hits=find_trigger_hits(plan, history, faults, system),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=replace(evidence, performance=measure_run(run)),

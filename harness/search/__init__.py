@@ -6,15 +6,17 @@ workers and saves its results.
 
 The first three are each a `CaseSource`, which yields batches of runs and assesses their results.
 One `Campaign` executes the runs, shrinks the failures, and records them in the failure database.
+A `RunTask` tests a plan in a worker, on as many clusters as its episodes need.
 `CampaignBudget` decides when to shrink, and accounts for the time.
 
 A system declares the faults that it tolerates and its safe settings, and the fuzzer avoids no
 combination of them. A database also declares its guarantees, from each of which `guarantee_plans`
 makes a base plan.
 
-Each run is passed the signatures that are accepted for its plan. The run marks those checks
-before it chooses the run's signature, so a new violation next to an accepted one is saved, reported
-and shrunk like any other. When the campaign ends, `CampaignAcceptances` compares the accepted runs
-with what each entry has seen, and those of a failure that has clearly changed count as failed.
+Each run is passed the signatures that are accepted for its plan, with their episodes. The run marks
+those checks before it chooses its signature, so a new violation next to an accepted one is saved,
+reported and shrunk like any other. When the campaign ends, `CampaignAcceptances` compares the
+accepted runs with what each entry has seen, and those of a failure that has clearly changed count
+as failed.
 `accept` writes the entries, and `accept_sampling` continues a short search for their sake.
 """

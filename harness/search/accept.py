@@ -13,8 +13,11 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
 from weaklink.harness.plan.migration import migrate_cell
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
-from weaklink.harness.results.campaign_stats import PlanFileTally, group_into_sessions, load_tallies
+from weaklink.harness.results.campaign_stats import group_into_sessions, load_tallies
+from weaklink.harness.results.circumstances import NO_EPISODE, Occurrences
 from weaklink.harness.results.former_signatures import as_program_signature
+from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.results.run_counts import Counts, list_occurrences, select_samples
 from weaklink.harness.results.run_directory import read_file_format
 from weaklink.harness.search.accepted_file import (
     AcceptanceScope,
@@ -31,19 +34,21 @@ class LastCampaign(Struct, frozen=True):
     """What the last campaign of a plan has found.
 
     Attributes:
-        found: The failures that were not accepted, each with the runs of its plan.
+        found: The failures that were not accepted, each with the counts of its plan.
+        outgrown: What the entries had seen that did not cover their failures.
         obsolete: The reason of each accepted failure that no longer occurs.
         listed: The failures that had an entry, by the signatures that their runs have now.
-        runs: The runs of the plan, unless it has a matrix.
+        runs: The counts of the plan, unless it has a matrix.
         searches: The commands, such as "chaos", that ran the plan.
     """
 
     started: datetime
     ended: datetime
-    found: Mapping[CellFailure, PlanFileTally]
+    found: Mapping[CellFailure, Sequence[Counts]]
+    outgrown: Mapping[CellFailure, tuple[Occurrences, ...]]
     obsolete: Mapping[CellFailure, str]
     listed: Collection[CellFailure]
-    runs: PlanFileTally
+    runs: Sequence[Counts]
     searches: Collection[str]
 
 
@@ -74,19 +79,23 @@ def load_last_campaign(plan_file: Path, results_dir: Path) -> LastCampaign | Non
     all_sessions = group_into_sessions(all_tallies.values(), [])
     version = max(map(read_file_format, tallies))
     found = {}
+    outgrown: dict[CellFailure, tuple[Occurrences, ...]] = {}
     listed = []
     obsolete = {}
     for scope in select_scopes(plan_file, session.unaccepted):
         cell = migrate_cell(scope.cell, plan_file, version)
-        runs = session.plan_files.get(scope.key, PlanFileTally())
         for signature in session.unaccepted[scope.key]:
-            found[CellFailure(signature, cell)] = runs
-        listed += [CellFailure(signature, cell) for signature in runs.reasons]
+            found[CellFailure(signature, cell)] = session.select_scope(scope.key)
+        if entries := session.plan_files.get(scope.key):
+            listed += [CellFailure(signature, cell) for signature in entries.reasons]
+            outgrown |= {CellFailure(name, cell): seen for name, seen in entries.outgrown.items()}
         for signature, reason in find_obsolete_reasons(all_sessions, scope.key).items():
             obsolete[CellFailure(signature, scope.cell)] = reason
     searches = {name.partition(" ")[0] for name in session.campaigns}
-    runs = session.plan_files.get(AcceptanceScope(plan_file).key, PlanFileTally())
-    return LastCampaign(session.started, session.ended, found, obsolete, listed, runs, searches)
+    runs = session.select_scope(AcceptanceScope(plan_file).key)
+    return LastCampaign(
+        session.started, session.ended, found, outgrown, obsolete, listed, runs, searches
+    )
 
 
 def accept_campaign_failures(
@@ -125,7 +134,8 @@ def _update_file(
     entries = [_migrate_entry(entry, campaign.listed) for entry in accepted.campaign_failures]
     removed = [entry for entry in entries if obsolete.get(entry.failure) == entry.reason]
     kept = [entry for entry in entries if entry not in removed]
-    covered = {entry.failure for entry in kept if not _is_outdated(entry, found.get(entry.failure))}
+    # An entry that was written after the campaign has seen something else.
+    covered = {one.failure for one in kept if campaign.outgrown.get(one.failure) != one.seen}
     new = sorted(found.keys() - covered)
     for text in texts:
         if not any(text in str(failure) for failure in found):
@@ -163,22 +173,47 @@ def _migrate_entry(entry: CampaignFailure, listed: Collection[CellFailure]) -> C
     return migrated if migrated.failure in listed and entry.failure not in listed else entry
 
 
-def _is_outdated(entry: CampaignFailure, runs: PlanFileTally | None) -> bool:
-    """Return whether an entry did not cover some `runs`, rather than being written after them."""
-    return runs is not None and runs.outgrown.get(entry.signature) == entry.seen
-
-
 def create_entry(
-    failure: CellFailure, reason: str, runs: PlanFileTally, previous: CampaignFailure | None
+    failure: CellFailure, reason: str, runs: Sequence[Counts], previous: CampaignFailure | None
 ) -> CampaignFailure:
-    """Record what was seen of a failure. `previous` has the configurations that did not run."""
-    entry = CampaignFailure(signature=failure.signature, cell=failure.cell, reason=reason)
-    if runs.failed.get(failure.signature) and failure.signature not in runs.occurrences:
-        return entry  # This is an unknown verdict next to a violation, or the results are older.
-    seen = {one.configuration: one for one in previous.seen} if previous else {}
-    seen |= {one.configuration: one for one in runs.list_occurrences(failure.signature)}
-    build = runs.build
-    return replace(entry, commit=build.commit, digest=build.digest, seen=tuple(seen.values()))
+    """Record what was seen of a failure. `previous` has the plans and episodes that lack it now."""
+    seen = {(line.configuration, line.episode): line for line in previous.seen} if previous else {}
+    for line in _list_informative_lines(runs, failure.signature):
+        if line.failed or (line.configuration, line.episode) not in seen:
+            seen[line.configuration, line.episode] = line
+    build = find_last_build(runs)
+    return CampaignFailure(
+        signature=failure.signature,
+        reason=reason,
+        cell=failure.cell,
+        commit=build.commit,
+        digest=build.digest,
+        seen=tuple(seen.values()),
+    )
+
+
+def find_last_build(runs: Sequence[Counts]) -> ProgramBuild:
+    """Return the build of the last runs that had a verdict."""
+    return next((row.build for row in reversed(runs) if row.decided and row.build), ProgramBuild())
+
+
+def _list_informative_lines(runs: Sequence[Counts], signature: str) -> list[Occurrences]:
+    """Return the counts of each episode with a failure, and of each plan that never had it."""
+    sampled = list_occurrences(select_samples(runs), signature)
+    lines = [line for line in sampled if line.failed]
+    failed_plans = {line.configuration for line in lines}
+    episodes = {line.episode for line in lines}
+    lines += [
+        line
+        for line in sampled
+        if line.episode == NO_EPISODE and line.configuration not in failed_plans
+    ]
+    # A repeated run says nothing about the rate, but its episode must be covered too.
+    repeated = [row for row in runs if not row.origin.purpose.is_sample and row.origin.key.content]
+    for line in list_occurrences(repeated, signature):
+        if line.failed and line.episode not in episodes and (line.episode or not episodes):
+            lines.append(line)
+    return lines
 
 
 def _format_list(failures: Sequence[CellFailure]) -> str:

@@ -22,8 +22,14 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.build.plan_loader import find_searched_path
 from weaklink.harness.check.accepted_failures import list_violation_signatures
 from weaklink.harness.interfaces.driver_kind import DriverMode
-from weaklink.harness.results.campaign_stats import PlanFileTally
-from weaklink.harness.search.accept import AcceptanceUpdate, create_entry, load_last_campaign
+from weaklink.harness.results.circumstances import NO_EPISODE
+from weaklink.harness.results.run_counts import Counts, select_samples
+from weaklink.harness.search.accept import (
+    AcceptanceUpdate,
+    create_entry,
+    find_last_build,
+    load_last_campaign,
+)
 from weaklink.harness.search.accepted_file import (
     CampaignFailure,
     get_accepted_path,
@@ -52,13 +58,15 @@ class RepeatedSearch(Struct, frozen=True):
 
     command: str
     driver: DriverMode
-    runs: PlanFileTally
+    runs: Sequence[Counts]
     entries: Sequence[CampaignFailure]
 
     @property
     def max_runs(self) -> int:
         """The number of further runs that is enough."""
-        return SAMPLE_FACTOR * sum(self.runs.decided.values())
+        return SAMPLE_FACTOR * sum(
+            row.decided for row in select_samples(self.runs) if row.episode == NO_EPISODE
+        )
 
 
 def find_search_to_repeat(update: AcceptanceUpdate, max_time: Nanos) -> RepeatedSearch | None:
@@ -69,13 +77,13 @@ def find_search_to_repeat(update: AcceptanceUpdate, max_time: Nanos) -> Repeated
     """
     campaign = update.campaign
     entries = [one for one in update.added if isinstance(one, CampaignFailure) and one.seen]
-    if not (campaign and entries and campaign.runs.build.digest):
+    if not (campaign and entries and find_last_build(campaign.runs).digest):
         return None
     if (campaign.ended - campaign.started).total_seconds() >= max_time / SECOND:
         return None
-    flags = {configuration.partition(" --")[2] for configuration in campaign.runs.decided}
+    flags = {(row.origin.key.driver, row.origin.options) for row in select_samples(campaign.runs)}
     for command, driver in product(_SEARCHES, (DriverMode.SIM, DriverMode.VM)):
-        if campaign.searches == {command} and flags == {f"driver {driver}"}:
+        if campaign.searches == {command} and flags == {(driver, "")}:
             return RepeatedSearch(command, driver, campaign.runs, entries)
     return None
 
@@ -105,13 +113,12 @@ def extend_acceptances(
     sample = load_last_campaign(plan_file, results_dir)
     if sample is None:
         raise UserError("no run has finished")
-    runs = PlanFileTally()
-    runs.add(search.runs)
-    runs.add(sample.runs)
+    runs = [*search.runs, *sample.runs]
 
     path = get_accepted_path(plan_file)
     accepted = load_accepted(path, plan_file)
-    known = {*search.runs.failed, *accepted.select_entries()}
+    known = {signature for row in search.runs for signature in row.failures}
+    known.update(accepted.select_entries())
     reason = search.entries[0].reason
     added = [create_entry(entry.failure, reason, runs, entry) for entry in search.entries]
     remaining = []
@@ -139,7 +146,7 @@ def _run_again(search: RepeatedSearch, name: str, options: CampaignOptions) -> s
         for run in islice(finished, search.max_runs):
             if run.result.error:
                 raise UserError(f"a run ended with an error: {run.result.summary}")
-            if not run.result.build.has_same_programs(search.runs.build):
+            if not run.result.build.has_same_programs(find_last_build(search.runs)):
                 raise UserError("the programs here are not those that the search tested")
             for check, outcome in run.result.results.items():
                 signatures = list_violation_signatures(run.plan, {check: outcome})

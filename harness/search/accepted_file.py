@@ -23,7 +23,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.base.safe_paths import relative_to_cwd
 from weaklink.harness.base.text import pluralize
 from weaklink.harness.build.plan_loader import may_declare_guarantees
-from weaklink.harness.plan.lookup import USER_PLANS_DIR, list_bundled_roots
+from weaklink.harness.plan.lookup import USER_PLANS_DIR, locate_in_project
 from weaklink.harness.plan.matrix_labels import format_cell
 from weaklink.harness.plan.migration import (
     EVERY_CELL,
@@ -36,7 +36,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
 from weaklink.harness.plan.yaml_writer import FlowMapping, format_yaml
 from weaklink.harness.results.atomic_files import write_atomic
-from weaklink.harness.results.circumstances import Occurrences
+from weaklink.harness.results.circumstances import NO_EPISODE, Occurrences
 from weaklink.harness.results.program_build import ProgramBuild
 
 _CELL_SEPARATOR = " for the cell "
@@ -97,8 +97,8 @@ class CampaignFailure(Options):
         cell: The cell of the plan's matrix, if it has one.
         commit: The commit in which it was accepted.
         digest: The digest of those programs.
-        seen: How often it occurred then, and in which circumstances. Without that, the entry covers
-            every failure with its signature.
+        seen: How often it occurred then, in which episodes, and in which circumstances. Without
+            that, the entry covers every failure with its signature.
     """
 
     signature: Annotated[str, Meta(min_length=1)]
@@ -119,11 +119,15 @@ class CampaignFailure(Options):
         return CellFailure(self.signature, self.cell)
 
     def __str__(self) -> str:
-        if not self.seen:
+        places = []
+        if lines := [line for line in self.seen if line.episode == NO_EPISODE]:
+            failed = sum(line.failed for line in lines)
+            places.append(f"{failed:,} of {pluralize(sum(line.runs for line in lines), 'run')}")
+        if names := list(dict.fromkeys(line.episode for line in self.seen if line.episode)):
+            places.append(f"the episode{'s' if len(names) > 1 else ''} {', '.join(names)}")
+        if not places:
             return str(self.failure)
-        failed = sum(occurrences.failed for occurrences in self.seen)
-        runs = pluralize(sum(occurrences.runs for occurrences in self.seen), "run")
-        return f"{self.failure}, as seen in {failed:,} of {runs}"
+        return f"{self.failure}, as seen in {' and in '.join(places)}"
 
 
 class AcceptedFile(Options):
@@ -149,9 +153,7 @@ def get_accepted_path(plan_file: Path) -> Path:
     """
     if may_declare_guarantees(str(plan_file)):
         return USER_PLANS_DIR / "guarantees" / (plan_file.name.replace(":", ".") + ACCEPTED_SUFFIX)
-    for root in list_bundled_roots():
-        if plan_file.resolve().is_relative_to(root):
-            plan_file = USER_PLANS_DIR / plan_file.resolve().relative_to(root)
+    plan_file = locate_in_project(plan_file)
     return plan_file.with_name(plan_file.stem + ACCEPTED_SUFFIX)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime, timedelta
 from functools import partial
-from itertools import islice, product
+from itertools import chain, islice, product
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -27,30 +27,34 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.base.text import join_truncated
 from weaklink.harness.build.describe.plan_info import find_program_names
 from weaklink.harness.check.accepted_failures import list_new_signatures, list_violation_signatures
-from weaklink.harness.executors.execution import ExecutorConfig, as_run_result, run_catching_errors
+from weaklink.harness.executors.execution import ExecutorConfig, as_run_result
 from weaklink.harness.machine.installer.client_libraries import LibraryConflictError
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.reports import write_reports
 from weaklink.harness.results import campaign_stats, failure_db
-from weaklink.harness.results.campaign_stats import PlanFileTally, is_deterministic
-from weaklink.harness.results.circumstances import Occurrences
+from weaklink.harness.results.campaign_stats import is_deterministic
 from weaklink.harness.results.job_status import record_unsaved_results, stamp_workflow_run
 from weaklink.harness.results.repro_command import executable_name, format_repro_command
 from weaklink.harness.results.run_directory import (
-    PLAN_FILE,
     delete_run_directory,
     format_directory_name,
     recover_run_result,
     write_json,
 )
+from weaklink.harness.results.run_origin import Purpose, trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import TriageReport, load_triage
-from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.options import Retention
 from weaklink.harness.run.saved_report import revoke_acceptance
 from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.accepted_file import AcceptanceScope, get_acceptance_scope
-from weaklink.harness.search.campaign_acceptances import AcceptanceComparison, CampaignAcceptances
+from weaklink.harness.search.campaign_acceptances import (
+    AcceptanceComparison,
+    AcceptedRun,
+    CampaignAcceptances,
+)
+from weaklink.harness.search.campaign_gaps import find_skipped_episodes
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
     RandomizedSettings,
@@ -62,7 +66,7 @@ from weaklink.harness.search.case_source import (
     PollingIterator,
     RunAssessment,
 )
-from weaklink.harness.search.episode_progress import EpisodeRate, EpisodeReporter, EpisodeTally
+from weaklink.harness.search.episode_progress import EpisodeRate, EpisodeTally
 from weaklink.harness.search.events import (
     CampaignProgress,
     FailureFound,
@@ -73,6 +77,7 @@ from weaklink.harness.search.events import (
     ShrinkStarted,
 )
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
+from weaklink.harness.search.run_task import RunTask, execute_run_task, format_saved_plan_command
 from weaklink.harness.search.shrink.saved_run import ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
 from weaklink.nemesis.recorded.episodes import EpisodeStart
@@ -81,6 +86,7 @@ R = TypeVar("R")
 
 # A saved example is retried with several seeds, because code changes can shift its timing.
 SEEDS_PER_EXAMPLE = 5
+SEED_COUNT = 1_000_000_000  # A random first seed is below this, and so is easy to type.
 PROGRESS_INTERVAL_S = 5.0  # How often the statistics are saved and reported.
 SHRINK_GRACE_S = 600  # The time that a worker gets to confirm and plot a shrunk plan.
 
@@ -121,47 +127,7 @@ class CampaignOptions(Struct, frozen=True):
     def choose_first_seed(self) -> int:
         """Return the seed of the overrides, or a random seed if they have none."""
         seed = self.overrides.seed
-        return secrets.randbelow(1_000_000_000) if seed is None else seed
-
-
-class RunTask(Struct, frozen=True):
-    """A request for a worker to run a plan.
-
-    Attributes:
-        plan: The plan, including its seed.
-        command: The command that reproduces the run.
-        known_signatures: Failures that were already seen. A recurrence is only counted.
-        retried_signature: The failure of which the plan is a saved example, or "".
-        is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        is_screening: As in `PlannedRun`, like `is_cancelable`, `scope`, `replays_failure` and
-            `restarts_clock`.
-        accepted_failures: The reason for each signature that is accepted for `scope`.
-        wanted_examples: As in `RunOptions`.
-        started: The time after which the run's directory is named, if `command` refers to it.
-    """
-
-    plan: Plan
-    command: str
-    known_signatures: frozenset[str]
-    retried_signature: str = ""
-    is_minimal: bool = False
-    is_screening: bool = False
-    is_cancelable: bool = False
-    scope: AcceptanceScope | None = None
-    accepted_failures: Mapping[str, str] = {}
-    wanted_examples: Mapping[str, Sequence[Occurrences]] = {}
-    replays_failure: bool = True
-    restarts_clock: bool = False
-    started: datetime | None = None
-
-    @property
-    def is_shrunk_example(self) -> bool:
-        """Whether this task retries the shrunk plan of an earlier failure.
-
-        Such a plan has very few operations. Once the bug is fixed, they may be too few for a check
-        to reach a verdict, so an unknown result is not counted.
-        """
-        return bool(self.retried_signature) and self.plan.ops is not None
+        return secrets.randbelow(SEED_COUNT) if seed is None else seed
 
 
 class ShrinkTask(Struct, frozen=True):
@@ -201,6 +167,7 @@ class Campaign(Generic[R]):
         self._accepted_runs: dict[str, list[RunResult]] = {}  # Keyed by signature.
         self._saved_accepted: dict[AcceptanceScope | None, set[str]] = {}  # Holds signatures.
         self._failed_plan_files: set[Path] = set()
+        self._skipped_episodes: dict[AcceptanceScope | None, Sequence[Gap]] = {}
         self._episodes = EpisodeTally()
         self._episode_rate: EpisodeRate | None = None  # As of the end of the latest run.
         for plan in source.plans:  # Report an invalid file before the first run.
@@ -320,7 +287,7 @@ class Campaign(Generic[R]):
     def _record_completion(
         self,
         task: RunTask | ShrinkTask,
-        result: RunResult | ShrinkResult | InfrastructureError | None,
+        result: list[RunResult] | ShrinkResult | InfrastructureError | None,
     ) -> Iterator[SearchEvent]:
         if isinstance(task, ShrinkTask):
             self._budget.finish_shrink(task.signature, time.monotonic())
@@ -329,9 +296,10 @@ class Campaign(Generic[R]):
             return
 
         assert result is not None and not isinstance(result, ShrinkResult)
-        if not isinstance(result, RunResult):  # The worker died, possibly after saving the result.
-            result = self._load_saved_outcome(task) or result
-        yield from self._record_run(task, as_run_result(result, task.plan, task.command))
+        if not isinstance(result, list):  # The worker died, possibly after saving a result.
+            command = "" if task.started else task.command
+            result = [self._load_saved_outcome(task) or as_run_result(result, task.plan, command)]
+        yield from self._record_run(task, *result)
         yield from self._report_progress()
 
     def _schedule_opening_runs(self, runs: Iterator[PlannedRun]) -> Iterator[RunTask]:
@@ -377,9 +345,13 @@ class Campaign(Generic[R]):
                 if count < len(examples):
                     log_warning(f"only {count} of {len(examples)} saved plans were retried in time")
                 return
-            if example.signature not in self._list_known_signatures(example.plan, example.scope):
+            known = self._list_known_signatures(example.plan)
+            if example.signature in self._acceptances.load_reasons(example.scope, example.plan):
+                known = self._list_known_accepted(example.plan, example.scope)
+            if example.signature not in known:
                 plan = replace(example.plan, seed=example.plan.seed + seed_offset)
-                run = PlannedRun(plan, example.is_minimal, scope=example.scope)
+                origin = trace_origin(plan, overrides, Purpose.RETRY)
+                run = PlannedRun(plan, example.is_minimal, scope=example.scope, origin=origin)
                 task = self._make_run_task(run, overrides)
                 yield replace(task, retried_signature=example.signature)
 
@@ -409,39 +381,47 @@ class Campaign(Generic[R]):
         failure.was_shrinking_tried = True
         self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
         accepted = self._acceptances.load_reasons(failure.scope, failure.plan)
+        accepted.pop(failed.signature, None)  # It may be accepted in other episodes.
         return ShrinkTask(failed.signature, failed.directory, time_limit, accepted)
 
-    def _list_known_signatures(self, plan: Plan, scope: AcceptanceScope | None) -> set[str]:
+    def _list_known_signatures(self, plan: Plan) -> frozenset[str]:
         """Return the failures that need no further example from a plan."""
-        accepted = self._acceptances.load_reasons(scope, plan)
         programs = find_program_names([plan]) if self._failures else set()
         failed = {
             signature
             for signature, failure in self._failures.items()
             if not programs or any(run.build.name in ("", *programs) for run in failure.runs)
         }
-        known = (failed - accepted.keys()) | self._saved_accepted.get(scope, set())
-        if plan.driver.is_deterministic:  # A deterministic example replaces a live one.
-            known -= {
-                name for name, stats in self._stats.failures.items() if not stats.is_deterministic
-            }
-        return known
+        return self._omit_live_examples(failed, plan)
+
+    def _list_known_accepted(self, plan: Plan, scope: AcceptanceScope | None) -> frozenset[str]:
+        return self._omit_live_examples(self._saved_accepted.get(scope, set()), plan)
+
+    def _omit_live_examples(self, signatures: set[str], plan: Plan) -> frozenset[str]:
+        """Return `signatures`, but let a deterministic plan replace the examples that are not."""
+        if not plan.driver.is_deterministic:
+            return frozenset(signatures)
+        live = {name for name, stats in self._stats.failures.items() if not stats.is_deterministic}
+        return frozenset(signatures - live)
 
     def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
         """Create the task for a run, and record it as in progress."""
         plan = run.plan
+        origin = run.origin or trace_origin(plan, overrides)
+        if not self._options.max_time:
+            origin = replace(origin, purpose=Purpose.REPLAY)
         started = None
         if overrides.fuzz_targets and plan.path is None and not plan.driver.is_simulated:
             # The plan depends on earlier runs, so its seed would not generate it again.
             started = self._reserve_start_time()
-            plan = replace(plan, path=self._locate_saved_plan(plan, started))
-            overrides = PlanOverrides(results_dir=self._results_dir)
-        command = run.command or format_repro_command(plan, overrides)
-        known = frozenset(self._list_known_signatures(run.plan, run.scope))
+            command = format_saved_plan_command(self._results_dir, plan, started)
+        else:
+            command = run.command or format_repro_command(plan, overrides)
         task = RunTask(
-            run.plan,
+            plan,
+            origin,
             command,
-            known,
+            self._list_known_signatures(plan),
             is_minimal=run.is_minimal,
             is_screening=run.is_screening,
             is_cancelable=run.is_cancelable,
@@ -449,14 +429,14 @@ class Campaign(Generic[R]):
             restarts_clock=run.restarts_clock,
             scope=run.scope,
             accepted_failures=self._acceptances.load_reasons(run.scope, run.plan),
+            accepted_episodes=self._acceptances.list_episodes(run.scope, plan, origin),
+            known_accepted=self._list_known_accepted(plan, run.scope),
+            fail_fast=self._options.fail_fast,
             wanted_examples=self._acceptances.list_wanted_examples(run.scope, run.plan),
             started=started,
         )
         self._in_flight[command] = task
         return task
-
-    def _locate_saved_plan(self, plan: Plan, started: datetime) -> Path:
-        return self._results_dir / plan.name / format_directory_name(started) / PLAN_FILE
 
     def _reserve_start_time(self) -> datetime:
         """Return the current time, or a later one if a run's directory has that name already."""
@@ -464,35 +444,41 @@ class Campaign(Generic[R]):
         free = [started + timedelta(milliseconds=1) for started in taken]
         return max([datetime.now().astimezone(), *free])
 
-    def _record_run(self, task: RunTask, outcome: RunResult) -> list[SearchEvent]:
-        """Add a finished run to the statistics. Save a new failure, and queue it for shrinking.
+    def _record_run(self, task: RunTask, *runs: RunResult) -> list[SearchEvent]:
+        """Add a finished test to the statistics. Save a new failure, and queue it for shrinking.
 
-        This is not a generator, so that closing the search cannot leave a run half recorded.
+        The first of its `runs` is the main one. This is not a generator, so that closing the search
+        cannot leave a test half recorded.
         """
         self._in_flight.pop(task.command, None)
-        if task.started and not self._locate_saved_plan(task.plan, task.started).exists():
-            outcome = replace(outcome, reproduce="")  # The run's directory was not kept.
+        outcome, *others = (replace(run, origin=task.origin) for run in runs)
         now = time.monotonic()
         if task.restarts_clock:
             self._deadline = now + self._options.max_time / SECOND
             self._budget.extend(self._deadline)
         if not task.plan.driver.is_simulated:
-            self._episodes.finish_run(task.command, outcome.episodes.finished)
+            self._episodes.finish_run(task.command, sum(run.episodes.finished for run in runs))
             self._episode_rate = self._episodes.measure_rate(now - self._start)
-        self._budget.finish_run(outcome, now)
+        for run in runs:
+            self._budget.finish_run(run, now)
         self._stats.time_use = self._budget.time_use
-        return self._count_run(task, outcome, self._source.assess(task.plan, outcome))
+        return self._count_run(task, outcome, self._source.assess(task.plan, outcome), others)
 
     def _count_run(
-        self, task: RunTask, outcome: RunResult, assessment: RunAssessment
+        self,
+        task: RunTask,
+        outcome: RunResult,
+        assessment: RunAssessment,
+        others: Sequence[RunResult] = (),
     ) -> list[SearchEvent]:
-        """Record a run as a pass, a known failure or a new one, unless the source discards it."""
+        """Count a test as one run, unless the source discards it. `others` are its other runs."""
         if assessment.result is None:
-            if outcome.directory and outcome.directory.exists():
-                delete_run_directory(outcome.directory)
+            for run in (outcome, *others):
+                if run.directory and run.directory.exists():
+                    delete_run_directory(run.directory)
             return list(assessment.events)
 
-        outcome = assessment.result
+        outcome = replace(assessment.result, origin=task.origin)
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return []
         events = [RunFinished(task.plan, outcome), *assessment.events]
@@ -500,71 +486,90 @@ class Campaign(Generic[R]):
         self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
         if task.retried_signature:
             self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)
+        runs = [outcome, *sorted(others, key=lambda run: bool(run.accepted_reason))]
+        self._stats.started = min(self._stats.started, _get_start_time(outcome))  # Clocks differ.
+        self._stats.add_test(runs, task.scope.key if task.scope else "")
+        # A standard test has a gap of its own.
+        must_finish = task.needs_all_episodes and task.origin.purpose is not Purpose.STANDARD
+        if must_finish and outcome.accepted_reason and not self._skipped_episodes.get(task.scope):
+            self._skipped_episodes[task.scope] = find_skipped_episodes(task.plan, outcome)
 
-        is_failure = (
-            outcome.signature in self._failures
-            or outcome.exit_code not in self._source.retention.passing_exit_codes
-        )
-        started_at = datetime.fromisoformat(outcome.started)
-        run_dir = self._register_run_dir(outcome.directory)
-        self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
-        self._record_unaccepted(task, outcome)
-        self._record_for_plan_file(task, outcome)
-
-        if outcome.accepted_reason:
-            self._accepted_runs.setdefault(outcome.signature, []).append(outcome)
-            saved = self._saved_accepted.setdefault(task.scope, set())
-            saved.update(list_violation_signatures(task.plan, outcome.results))
-        elif outcome.signature in self._failures:
-            self._failures[outcome.signature].runs.append(outcome)
-        elif is_failure:
-            self._failures[outcome.signature] = FailedRuns(task.plan, [outcome], scope=task.scope)
-            self._save_failures()
-            may_shrink = self._options.shrinks and not task.is_minimal
-            if outcome.exit_code == EXIT_FAILED and outcome.directory and may_shrink:
-                self._budget.request_shrink(outcome)
-                self._failures[outcome.signature].needs_shrinking = True
-            events.append(FailureFound(task.plan, outcome, assessment.settings))
-        elif outcome.exit_code == EXIT_UNKNOWN:
-            self._unknown_runs.append((self._outcomes[-1], assessment.settings))
+        found = set()
+        for run in runs:
+            run_dir = self._register_run_dir(run.directory)
+            findings = (run.signature, frozenset(run.circumstances))
+            if findings not in found:
+                found.add(findings)
+                events += self._record_findings(task, run, run_dir, assessment.settings)
+            self._record_unaccepted(task, run)
         return events
 
-    def _record_unaccepted(self, task: RunTask, outcome: RunResult) -> None:
-        """Save what `weaklink accept` must add so that this run would be accepted."""
-        if task.scope is None:
-            return
-        signatures = list_new_signatures(task.plan, outcome.results)
-        self._stats.unaccepted.setdefault(task.scope.key, set()).update(signatures)
-        if signatures:
-            self._failed_plan_files.add(task.scope.plan_file)
+    def _record_findings(
+        self, task: RunTask, run: RunResult, run_dir: str, settings: RandomizedSettings
+    ) -> list[SearchEvent]:
+        """Record a run of the latest test as accepted, as a known or new failure, or as unknown."""
+        is_known = run.signature in self._failures
+        is_failure = is_known or run.exit_code not in self._source.retention.passing_exit_codes
+        if is_failure and run.signature:
+            self._stats.add_failure(run, _get_start_time(run), run_dir)
 
-    def _record_for_plan_file(self, task: RunTask, outcome: RunResult) -> None:
-        """Save the evidence on whether the accepted failures of a run's plan still occur."""
-        if task.scope is None:
+        if run.accepted_reason:
+            self._accepted_runs.setdefault(run.signature, []).append(run)
+            saved = self._saved_accepted.setdefault(task.scope, set())
+            saved.update(list_violation_signatures(task.plan, run.results))
+            if task.scope:
+                accepted = AcceptedRun(task.plan, run, len(self._outcomes) - 1)
+                self._acceptances.record_accepted(task.scope, accepted)
+        elif is_known:
+            self._failures[run.signature].runs.append(run)
+        elif is_failure:
+            self._failures[run.signature] = FailedRuns(task.plan, [run], scope=task.scope)
+            self._save_failures()
+            may_shrink = self._options.shrinks and not task.is_minimal
+            if run.exit_code == EXIT_FAILED and run.directory and may_shrink:
+                self._budget.request_shrink(run)
+                self._failures[run.signature].needs_shrinking = True
+            return [FailureFound(task.plan, run, settings)]
+        elif run.exit_code == EXIT_UNKNOWN:
+            self._unknown_runs.append((replace(run, assertion_coverage={}), settings))
+        return []
+
+    def _record_unaccepted(self, task: RunTask, run: RunResult) -> None:
+        """Save what `weaklink accept` must add so that this run would be accepted."""
+        scope = task.scope
+        if scope is None:
             return
-        is_sample = not task.retried_signature and bool(self._options.max_time)
-        run = self._acceptances.record_run(task.scope, task.plan, outcome, is_sample=is_sample)
-        self._stats.plan_files.setdefault(task.scope.key, PlanFileTally()).add(run)
+        self._stats.plan_files[scope.key] = self._acceptances.load_entries(scope, task.plan)
+        signatures = list_new_signatures(task.plan, run.results)
+        self._stats.unaccepted.setdefault(scope.key, set()).update(signatures)
+        if not signatures:
+            return
+        self._failed_plan_files.add(scope.plan_file)
+        note = self._acceptances.record_other_episodes(scope, task.plan, run, task.origin)
+        if note and (stats := self._stats.failures.get(run.signature)):
+            stats.acceptance_note = note
+            stats.differs_from_acceptance = True
 
     def _review_accepted_runs(self) -> None:
         """Turn the accepted runs of a failure that has clearly changed into failed runs."""
-        comparisons = list(self._acceptances.compare(self._stats.plan_files))
+        comparisons = list(self._acceptances.compare(self._stats))
         for comparison in sorted(comparisons, key=lambda comparison: comparison.is_changed):
             for run in comparison.runs:
-                self._stats.failures[run.result.signature].acceptance_note = comparison.note
+                stats = self._stats.failures[run.result.signature]
+                if not stats.differs_from_acceptance:  # Otherwise its note says why it fails.
+                    stats.acceptance_note = comparison.note
             if comparison.is_changed:
                 self._stats.unaccepted[comparison.scope.key].add(comparison.signature)
                 self._failed_plan_files.add(comparison.scope.plan_file)
                 self._revoke_acceptance(comparison)
 
     def _revoke_acceptance(self, comparison: AcceptanceComparison) -> None:
-        positions = {_identify_run(run): index for index, run in enumerate(self._outcomes)}
         for run in comparison.runs:
-            position = positions[_identify_run(run.result)]
-            if not self._outcomes[position].accepted_reason:  # It has two changed failures.
-                continue
+            if run.result not in self._accepted_runs.get(run.result.signature, ()):
+                continue  # It has two changed failures.
             outcome = revoke_acceptance(run.result)
-            self._outcomes[position] = replace(outcome, assertion_coverage={})
+            if self._outcomes[run.position].accepted_reason:
+                self._outcomes[run.position] = replace(outcome, assertion_coverage={})
             self._accepted_runs[outcome.signature].remove(run.result)
             if not self._accepted_runs[outcome.signature]:
                 del self._accepted_runs[outcome.signature]
@@ -602,6 +607,7 @@ class Campaign(Generic[R]):
             failure_stats.summary = run.summary
             failure_stats.reproduce = run.reproduce
             failure_stats.directory = run_dir
+            failure_stats.has_saved_plan = True
         self._save_failures()
 
     def _register_run_dir(self, run_dir: Path | None) -> str:
@@ -653,7 +659,9 @@ class Campaign(Generic[R]):
         return self._options.fail_fast and any(run.exit_code == EXIT_FAILED for run in first_runs)
 
     def _list_gaps(self) -> Sequence[Gap]:
-        return () if self._has_stopped_early else self._source.list_gaps()
+        if self._has_stopped_early:
+            return ()
+        return [*self._source.list_gaps(), *chain.from_iterable(self._skipped_episodes.values())]
 
     def _build_result(self) -> CampaignResult:
         tolerated = self._tolerated_exit_codes()
@@ -704,34 +712,20 @@ class Campaign(Generic[R]):
         }
 
 
-def _identify_run(run: RunResult) -> tuple[str, int, str]:
-    return run.started, run.seed, run.reproduce
+def _get_start_time(run: RunResult) -> datetime:
+    return datetime.fromisoformat(run.started)
 
 
 def _execute_task(
     results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
-) -> RunResult | ShrinkResult | None:
+) -> list[RunResult] | ShrinkResult | None:
     """Run or shrink a plan in a worker process, and return the result.
 
     `retention` selects which runs keep their files. Return None if shrinking found no smaller plan
     or ended in an error.
     """
     if isinstance(task, RunTask):
-        retention = Retention.FAILURES if task.is_shrunk_example else retention
-        reports_episodes = task.plan.has_episodes and not task.plan.driver.is_simulated
-        options = RunOptions(
-            results_dir=results_dir,
-            command=task.command,
-            started=task.started,
-            retention=Retention.NONE if task.is_screening else retention,
-            known_failures=task.known_signatures,
-            accepted_failures=task.accepted_failures,
-            wanted_examples=task.wanted_examples,
-            replay_failure=task.replays_failure,
-            is_cancelable=task.is_cancelable,
-            on_status=EpisodeReporter().update if reports_episodes else None,
-        )
-        return run_catching_errors(task.plan, options)
+        return execute_run_task(results_dir, retention, task)
     try:
         shrunk = shrink_saved_run(
             task.run_dir, task.time_limit, results_dir, accepted_failures=task.accepted_failures

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.text import join_truncated
 from weaklink.harness.build.describe.plan_info import is_named_after_file
-from weaklink.harness.check.accepted_failures import list_all_signatures, list_violation_signatures
+from weaklink.harness.check.accepted_failures import list_violation_signatures
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons
-from weaklink.harness.results.campaign_stats import PlanFileTally, RunTally, describe_configuration
+from weaklink.harness.results.campaign_stats import AcceptedEntries, RunTally
 from weaklink.harness.results.circumstances import (
+    NO_EPISODE,
     Occurrences,
     describe_change,
     is_listed,
+    list_covered_episodes,
+    list_episodes,
     list_new_circumstances,
 )
 from weaklink.harness.results.former_signatures import as_program_signature
+from weaklink.harness.results.run_counts import Counts, list_occurrences, select_samples
+from weaklink.harness.results.run_origin import RunOrigin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.search.accepted_file import (
     AcceptanceScope,
@@ -31,10 +34,11 @@ from weaklink.harness.search.accepted_file import (
 
 
 class AcceptedRun(Struct, frozen=True):
-    """A run all of whose failures have an entry."""
+    """A run all of whose failures have an entry. Its test has this `position` in the campaign."""
 
     plan: Plan
     result: RunResult
+    position: int
 
 
 class AcceptanceComparison(Struct, frozen=True):
@@ -57,13 +61,13 @@ class _ScopeEntries(Struct):
     """The entries of one scope, and the runs that they have accepted so far.
 
     Attributes:
-        history: The reasons of all entries, and which are obsolete. It counts no runs.
+        history: The reasons of all entries, which are obsolete, and which did not cover a run.
         valid: The entries that are not obsolete, by signature.
         runs: The accepted runs with each signature.
         with_example: The signatures with a saved run in circumstances that their entry lacks.
     """
 
-    history: PlanFileTally
+    history: AcceptedEntries
     valid: dict[str, CampaignFailure]
     runs: dict[str, list[AcceptedRun]] = {}
     with_example: set[str] = set()
@@ -72,9 +76,9 @@ class _ScopeEntries(Struct):
 class CampaignAcceptances:
     """Loads each file of accepted failures once, and keeps the runs that it accepts.
 
-    A run is accepted by its signatures as soon as it ends. Whether such runs together look like
-    what was accepted is decided only once, by `compare`. A test after each run would give chance
-    many attempts.
+    A run is accepted by its signatures and episodes as soon as it ends. Whether such runs together
+    look like what was accepted is decided only once, by `compare`. A test after each run would give
+    chance many attempts.
     """
 
     def __init__(self, earlier_sessions: Sequence[RunTally]) -> None:
@@ -90,6 +94,23 @@ class CampaignAcceptances:
         entries = self._load(scope, plan).valid if scope else {}
         return {signature: entry.reason for signature, entry in entries.items()}
 
+    def load_entries(self, scope: AcceptanceScope, plan: Plan) -> AcceptedEntries:
+        """Return what a tally saves about the entries of a scope. Later runs update it."""
+        return self._load(scope, plan).history
+
+    def list_episodes(
+        self, scope: AcceptanceScope | None, plan: Plan, origin: RunOrigin
+    ) -> dict[str, frozenset[str]]:
+        """Return the episodes that each entry covers in a run, unless it covers all."""
+        entries = self._load(scope, plan).valid if scope else {}
+        # Shrinking may have turned an episode into timed faults.
+        shrunk = {NO_EPISODE} if origin.parent else set()
+        return {
+            signature: episodes | shrunk
+            for signature, entry in entries.items()
+            if (episodes := list_covered_episodes(entry.seen))
+        }
+
     def list_wanted_examples(
         self, scope: AcceptanceScope | None, plan: Plan
     ) -> dict[str, Sequence[Occurrences]]:
@@ -103,50 +124,49 @@ class CampaignAcceptances:
             if entry.seen and signature not in entries.with_example
         }
 
-    def record_run(
-        self, scope: AcceptanceScope, plan: Plan, result: RunResult, *, is_sample: bool
-    ) -> PlanFileTally:
-        """Note a finished run, and return its evidence on the accepted failures of its scope.
+    def record_accepted(self, scope: AcceptanceScope, run: AcceptedRun) -> None:
+        """Note a run that its signatures and episodes have made accepted."""
+        entries = self._load(scope, run.plan)
+        for signature in list_violation_signatures(run.plan, run.result.results):
+            entries.runs.setdefault(signature, []).append(run)
+            if run.result.directory and _is_unlisted(run, signature, entries.valid[signature]):
+                entries.with_example.add(signature)
 
-        `is_sample` is false for a repetition of an earlier run, which says nothing about rates.
+    def record_other_episodes(
+        self, scope: AcceptanceScope, plan: Plan, result: RunResult, origin: RunOrigin
+    ) -> str:
+        """Note the entries whose failures a run has shown in other episodes than theirs.
+
+        Returns:
+            A sentence on why the entry of the run's signature does not cover it, or "".
         """
         entries = self._load(scope, plan)
-        violations = list_violation_signatures(plan, result.results)
-        if result.accepted_reason:
-            run = AcceptedRun(plan, result)
-            for signature in violations:
-                entries.runs.setdefault(signature, []).append(run)
-                if result.directory and _is_unlisted(run, signature, entries.valid[signature]):
-                    entries.with_example.add(signature)
+        note = ""
+        for signature, covered in self.list_episodes(scope, plan, origin).items():
+            found = result.circumstances.get(signature)
+            if found is None or not (others := list_episodes(found) - covered):
+                continue
+            entry = entries.valid[signature]
+            entries.history.outgrown[signature] = entry.seen
+            if signature == result.signature:
+                note = (
+                    f'The acceptance "{entry.reason}" does not cover it, because it occurred '
+                    f"{_describe_episodes(covered)} then, and now {_describe_episodes(others)}."
+                )
+        return note
 
-        configuration = describe_configuration(result)
-        counts = {configuration: 1} if is_sample else {}
-        tally = replace(
-            entries.history,
-            passed=counts if result.exit_code == EXIT_OK else {},
-            failed=dict.fromkeys(list_all_signatures(plan, result.results), counts),
-        )
-        if is_sample and (violations or result.exit_code == EXIT_OK):
-            tally.decided = counts
-            tally.build = result.build.without_details()
-            tally.occurrences = {
-                signature: {configuration: _count_run(configuration, result, signature)}
-                for signature in violations
-            }
-        return tally
+    def compare(self, tally: RunTally) -> Iterator[AcceptanceComparison]:
+        """Yield each difference between an entry and the counts of the campaign.
 
-    def compare(self, tallies: Mapping[str, PlanFileTally]) -> Iterator[AcceptanceComparison]:
-        """Yield each difference between an entry and the campaign's `tallies`, by scope key.
-
-        A clear one is also recorded in its tally, so that `weaklink accept` replaces that entry.
+        A clear one is also recorded, so that `weaklink accept` replaces that entry.
         """
         for scope, entries in self._by_scope.items():
             for signature, runs in entries.runs.items():
                 entry = entries.valid[signature]
-                tally = tallies[scope.key]
-                is_changed, note = _compare_entry(entry, signature, tally)
+                rows = select_samples(tally.select_scope(scope.key))
+                is_changed, note = _compare_entry(entry, signature, rows)
                 if is_changed:
-                    tally.outgrown[signature] = entry.seen
+                    entries.history.outgrown[signature] = entry.seen
                 if note:
                     ranked = sorted(
                         runs,
@@ -163,7 +183,7 @@ class CampaignAcceptances:
             entries = accepted.select_entries(scope.cell)
             if is_named_after_file(plan):  # Release 0.1.0 wrote the file name.
                 entries = {as_program_signature(name): entry for name, entry in entries.items()}
-            history = PlanFileTally({name: entry.reason for name, entry in entries.items()})
+            history = AcceptedEntries({name: entry.reason for name, entry in entries.items()})
             if entries:
                 earlier = find_obsolete_reasons(self._earlier_sessions, scope.key)
                 history.obsolete = dict(history.reasons.items() & earlier.items())
@@ -172,8 +192,10 @@ class CampaignAcceptances:
         return self._by_scope[scope]
 
 
-def _count_run(configuration: str, result: RunResult, signature: str) -> Occurrences:
-    return Occurrences.from_failed_run(configuration, result.circumstances.get(signature, ()))
+def _describe_episodes(episodes: Collection[str]) -> str:
+    return join_truncated(
+        f"in episode {name}" if name else "with timed or random faults" for name in sorted(episodes)
+    )
 
 
 def _is_unlisted(run: AcceptedRun, signature: str, entry: CampaignFailure) -> bool:
@@ -181,13 +203,13 @@ def _is_unlisted(run: AcceptedRun, signature: str, entry: CampaignFailure) -> bo
 
 
 def _compare_entry(
-    entry: CampaignFailure, signature: str, tally: PlanFileTally
+    entry: CampaignFailure, signature: str, rows: Sequence[Counts]
 ) -> tuple[bool, str]:
     """Return whether a failure has clearly changed, and a sentence on any difference, or ""."""
     if not entry.seen:
         return False, ""
-    current = tally.list_occurrences(signature)
-    has_same_programs = entry.build.has_same_programs(tally.build)
+    current = list_occurrences(rows, signature)
+    has_same_programs = all(entry.build.has_same_programs(row.build) for row in rows if row.decided)
     if change := describe_change(entry.seen, current, has_same_programs=has_same_programs):
         build = f" with {entry.build}" if str(entry.build) else ""
         return True, (

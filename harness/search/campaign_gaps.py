@@ -11,7 +11,7 @@ from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.base.package_codes import PACKAGE_CODES
-from weaklink.harness.base.text import pluralize
+from weaklink.harness.base.text import join_truncated, pluralize
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.history.op import INFO, OK
@@ -65,6 +65,19 @@ def find_plans_not_run(plans: Sequence[Plan], indexes: Collection[int]) -> Itera
             f"Increase --max-time or --jobs, or {alternative}.",
             is_accepted=all(GapCode.PLANS_NOT_RUN in plan.accept_gaps for plan in missed),
         )
+
+
+def find_skipped_episodes(plan: Plan, accepted: RunResult) -> Sequence[Gap]:
+    """Return a gap if a test whose failures are all accepted could not run every episode."""
+    if not (unfinished := accepted.episode_table.unfinished):
+        return ()
+    gap = Gap(
+        GapCode.RUN_NOT_FINISHED,
+        f"an accepted failure ended {plan.name} before these episodes: "
+        f"{join_truncated(unfinished)}",
+        "Fix that failure, or remove its episode or the plan's `stop_on`.",
+    )
+    return mark_accepted([gap], plan.accept_gaps)
 
 
 def find_untested_crashes(plans: Sequence[Plan]) -> list[Gap]:

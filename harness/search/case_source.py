@@ -10,6 +10,7 @@ from msgspec import Struct
 from weaklink.checker.proof.gaps import Gap
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.run_origin import RunOrigin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import AcceptanceScope
@@ -31,6 +32,7 @@ class PlannedRun(Struct, frozen=True):
         command: The command that reproduces the run, if that is not a run of its plan file.
         replays_failure: Whether a simulated failure is repeated, to see if it reproduces.
         restarts_clock: Whether the campaign's time starts over when the run ends.
+        origin: What the run tests, and why. By default, it is a sample of its plan.
     """
 
     plan: Plan
@@ -41,6 +43,7 @@ class PlannedRun(Struct, frozen=True):
     command: str = ""
     replays_failure: bool = True
     restarts_clock: bool = False
+    origin: RunOrigin | None = None
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
@@ -105,7 +108,7 @@ class CaseSource(Protocol[R_co]):
         """Yield batches and events. Each is requested when all earlier runs have been assessed."""
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
-        """Interpret the result of a run."""
+        """Interpret the result of a run, or of the main run of a test on several clusters."""
 
     def poll_events(self) -> Sequence[SearchEvent]:
         """Return the events that are due. This is called every few seconds during the runs."""

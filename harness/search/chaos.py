@@ -13,6 +13,7 @@ from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import plan_loader
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.publishing.matrices import MatrixCollector
+from weaklink.harness.results.run_origin import trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import get_acceptance_scope
@@ -41,6 +42,7 @@ class _ChaosSource(CaseSource[CampaignResult]):
         if any("seed" in plan.cell_labels for plan in self.plans):
             raise UserError("chaos chooses the seeds, so `seed` cannot be a dimension of a matrix")
         self.overrides = options.overrides
+        self._origins = [trace_origin(plan, self.overrides) for plan in self.plans]
         self._first_seed = options.choose_first_seed()
         self._indices = options.executor.select_shard(count())
         self._not_run = options.select_required_plans(len(self.plans))
@@ -55,7 +57,9 @@ class _ChaosSource(CaseSource[CampaignResult]):
     def _plan_run(self, index: int) -> PlannedRun:
         plan = self.plans[index % len(self.plans)]
         return PlannedRun(
-            replace(plan, seed=self._first_seed + index), scope=get_acceptance_scope(plan)
+            replace(plan, seed=self._first_seed + index),
+            scope=get_acceptance_scope(plan),
+            origin=self._origins[index % len(self.plans)],
         )
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:

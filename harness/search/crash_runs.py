@@ -16,7 +16,6 @@ from weaklink.harness.search.random_plans.live_plans import find_crash_cluster_s
 CRASH_SHARE = 0.4  # Of the time after the standard tests.
 # Such a run has had hundreds of crashes by then, and the next one has other settings.
 MAX_CRASH_RUN_LENGTH = 40 * SECOND
-SEED_OFFSET = 500_000  # From the search's first seed. No live search has as many other runs.
 
 
 class CrashRuns:
@@ -24,11 +23,10 @@ class CrashRuns:
 
     Args:
         plans: The base plans of the search.
-        seeds: Endless seeds that no other run uses.
+        seeds: Endless seeds for these runs.
 
     Attributes:
         share: The fraction of the search's time that these runs get, which may be 0.
-        seeds_used: The seeds of the runs so far.
     """
 
     def __init__(self, plans: Sequence[Plan], seeds: Iterable[int]) -> None:
@@ -39,7 +37,6 @@ class CrashRuns:
         }
         chosen = {index for index, size in sizes.items() if size == min(sizes.values())}
         self.share = CRASH_SHARE if chosen else 0.0
-        self.seeds_used: set[int] = set()
         self._seeds = (seed for seed in seeds if choose_base_index(plans, seed) in chosen)
         self._own_time: Nanos = 0
         self._total_time: Nanos = 0
@@ -48,12 +45,10 @@ class CrashRuns:
         """Return the seed of the next run, if these runs have had less than their share."""
         if self._own_time >= self.share * self._total_time:
             return None
-        seed = next(self._seeds)
-        self.seeds_used.add(seed)
-        return seed
+        return next(self._seeds)
 
-    def add_planned(self, plan: Plan) -> None:
+    def add_planned(self, plan: Plan, *, only_crashes: bool) -> None:
         """Count the time of any run after the standard tests, before it starts."""
         self._total_time += plan.time_limit
-        if plan.seed in self.seeds_used:
+        if only_crashes:
             self._own_time += plan.time_limit

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain, combinations, count
+from random import Random
 
 from msgspec.structs import replace
 
@@ -19,9 +20,11 @@ from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.plan.fuzz_options import FuzzOptions
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.campaign_stats import get_origin
 from weaklink.harness.results.error_findings import error_to_finding, find_crash_cause
 from weaklink.harness.results.headlines import first_clause
 from weaklink.harness.results.outcomes import compare_with_expected
+from weaklink.harness.results.run_origin import Purpose, trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import get_acceptance_scope
@@ -30,7 +33,7 @@ from weaklink.harness.search.base_plans import (
     exclude_unavailable_faults,
     load_base_plans,
 )
-from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign import SEED_COUNT, Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,
     CampaignEvidence,
@@ -39,7 +42,7 @@ from weaklink.harness.search.campaign_gaps import (
 )
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
-from weaklink.harness.search.crash_runs import MAX_CRASH_RUN_LENGTH, SEED_OFFSET, CrashRuns
+from weaklink.harness.search.crash_runs import MAX_CRASH_RUN_LENGTH, CrashRuns
 from weaklink.harness.search.event_tracker import EventTracker
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.fuzz_support import get_fuzz_support
@@ -114,6 +117,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self.plans = list(map(exclude_unavailable_faults, self.plans))
         self.plans = [exclude_missing_features(plan, is_local=is_local) for plan in self.plans]
         self.overrides = replace(options.overrides, fuzz_targets=tuple(names))
+        self._origins = [trace_origin(plan, options.overrides) for plan in self.plans]
         self._executor = options.executor
         self._first_seed = options.choose_first_seed()
         if self.overrides.seed is None:
@@ -124,9 +128,10 @@ class _FuzzSource(CaseSource[CampaignResult]):
         required_seeds = self._select_required_seeds() if self._is_search else {}
         self._not_run = set(required_seeds)
         self._standard_tests = StandardTests(self.plans, required_seeds)
+        first_crash_seed = Random(f"crash runs {self._first_seed}").randrange(SEED_COUNT)
         self._crash_runs = CrashRuns(
             self.plans if self._is_search else (),
-            options.executor.select_shard(count(self._first_seed + SEED_OFFSET)),
+            options.executor.select_shard(count(first_crash_seed)),
         )
         self._has_default_time = options.has_default_time
         if self._has_default_time:
@@ -169,8 +174,11 @@ class _FuzzSource(CaseSource[CampaignResult]):
         seeds = (seed for seed in self._seeds if seed not in self._standard_tests.plans)
         while True:
             crash_seed = self._crash_runs.take_seed_if_due() if self._has_spare_time() else None
-            run = self._plan_run(next(seeds) if crash_seed is None else crash_seed)
-            self._crash_runs.add_planned(run.plan)
+            if crash_seed is None:
+                run = self._plan_run(next(seeds), Purpose.GENERATED)
+            else:
+                run = self._plan_run(crash_seed, Purpose.CRASH)
+            self._crash_runs.add_planned(run.plan, only_crashes=crash_seed is not None)
             yield run
 
     def _has_spare_time(self) -> bool:
@@ -185,16 +193,21 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._traffic_gaps += gaps
 
     def _plan_standard_test(self, plan: Plan) -> PlannedRun:
-        base = self.plans[choose_base_index(self.plans, plan.seed)]
         if not self._has_default_time:
             plan = limit_episodes(plan, max(0, self._unspent_time))
-        scope = get_acceptance_scope(base)
-        return PlannedRun(plan, scope=scope, restarts_clock=self._has_default_time)
+        run = self._attribute_run(plan, Purpose.STANDARD)
+        return replace(run, restarts_clock=self._has_default_time)
 
-    def _plan_run(self, seed: int) -> PlannedRun:
+    def _attribute_run(self, plan: Plan, purpose: Purpose) -> PlannedRun:
+        """Return the run of a generated plan, which counts for its base plan."""
+        index = choose_base_index(self.plans, plan.seed)
+        origin = replace(self._origins[index], purpose=purpose, parent="")
+        return PlannedRun(plan, scope=get_acceptance_scope(self.plans[index]), origin=origin)
+
+    def _plan_run(self, seed: int, purpose: Purpose) -> PlannedRun:
         base = self.plans[choose_base_index(self.plans, seed)]
         experience = self._experience[base.system.name]
-        only_crashes = seed in self._crash_runs.seeds_used
+        only_crashes = purpose is Purpose.CRASH
         is_first_run = self._is_search and not only_crashes and base.name not in self._started_plans
         if is_first_run:
             self._started_plans.add(base.name)
@@ -209,7 +222,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         )
         # Of the declaration, only the tolerated faults matter to a run and to its saved plan.
         plan = replace(plan, fuzz=FuzzOptions(tolerated_faults=plan.fuzz.tolerated_faults))
-        return PlannedRun(plan, scope=get_acceptance_scope(base))
+        return self._attribute_run(plan, purpose)
 
     def _choose_run_length(self, experience: Experience, *, only_crashes: bool) -> LiveRunLength:
         """Return bounds that leave time for the base plans that have not run yet."""
@@ -228,17 +241,20 @@ class _FuzzSource(CaseSource[CampaignResult]):
         return bounds
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
-        self._unspent_time -= round(result.duration_s * SECOND / self._jobs)
+        duration_s = result.episode_table.duration_s or result.duration_s
+        self._unspent_time -= round(duration_s * SECOND / self._jobs)
+        purpose = get_origin(result).purpose
         settings = get_generated_values(plan, self.plans)
         result = _excuse_rejected_settings(plan, settings, result)
-        if plan.path is None:  # Otherwise it is the saved plan of an earlier failure.
+        if purpose is not Purpose.RETRY:
             base_index = choose_base_index(self.plans, plan.seed)
-            if plan.seed not in self._crash_runs.seeds_used:
+            if purpose is not Purpose.CRASH:
                 self._not_run.discard(base_index)
                 self._runs_by_plan[base_index] += 1
-            if plan.has_standard_test:
+            is_standard = purpose is Purpose.STANDARD
+            if is_standard:
                 self._assess_standard_test(plan, result)
-            if not (plan.has_standard_test and result.exit_code == EXIT_UNKNOWN):  # It has a gap.
+            if not (is_standard and result.exit_code == EXIT_UNKNOWN):  # It has a gap.
                 self._verdicts[base_index].add(result)
             self._evidence.add(self.plans[base_index], result)
             self._events.add_run(self.plans[base_index], result)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from weaklink.checker.proof.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.text import join_truncated
 from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.interfaces.system import is_import_path
@@ -49,8 +50,8 @@ class StandardTests:
                 covered.add(subject)
 
     def add(self, plan: Plan, result: RunResult) -> None:
-        """Note the result of one of the tests. `plan` has the deadline with which it ran."""
-        self._problems[plan.seed] = _describe_problem(plan, result)
+        """Note the result of one of the tests."""
+        self._problems[plan.seed] = _describe_problem(result)
 
     def find_gaps(self) -> Iterator[Gap]:
         """Yield a gap for each test that neither passed as a whole, nor failed."""
@@ -67,14 +68,12 @@ def _rank(base: Plan) -> tuple[int, bool]:
     return -base.nodes, ResolvedPlan(base).workload.needs_final_reads
 
 
-def _describe_problem(plan: Plan, result: RunResult) -> _Problem | None:
-    """Return what a test lacks, if anything. A failure may end it early, even an accepted one."""
+def _describe_problem(result: RunResult) -> _Problem | None:
+    """Return what a test lacks, if anything. Only a new failure may end it early."""
     if result.exit_code == EXIT_UNKNOWN:
         remedy = result.remedy or "Resolve the unknown verdict of this run:"
         return f"was unknown: {result.summary}", f"{remedy}\n{result.reproduce}"
-    episodes = result.episodes
-    is_late = plan.episode_deadline is not None and episodes.duration >= plan.episode_deadline
-    needed_more_time = result.exit_code == EXIT_OK or (is_late and bool(result.accepted_reason))
-    if needed_more_time and not episodes.is_complete:
-        return f"had time for only {episodes.finished} of {episodes.planned} episodes", _TIME_REMEDY
+    unfinished = result.episode_table.unfinished
+    if unfinished and (result.exit_code == EXIT_OK or result.accepted_reason):
+        return f"did not finish these episodes: {join_truncated(unfinished)}", _TIME_REMEDY
     return None

@@ -23,6 +23,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.file_names import VERIFY_DIRECTORY
 from weaklink.harness.base.options import OptionCode
 from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.check.accepted_failures import format_signature
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.parser import read_plan
@@ -48,6 +49,7 @@ from weaklink.harness.results.run_directory import (
     require_readable_format,
     safe_read_json,
 )
+from weaklink.harness.results.run_origin import Purpose, make_key, trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention
@@ -175,7 +177,8 @@ def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
     plan = read_plan(run_dir / PLAN_FILE, overrides.to_list(), environ=UnexpandedEnviron())
     signature, expect = select_target_failure(run_dir, plan.expect)
     plan_file, rate = _load_rate(run_dir, signature)
-    rate += count_later_runs(plan_file, AcceptanceScope(plan_file).key, str(signature))
+    saved_plan = read_plan(plan_file, environ=UnexpandedEnviron())
+    rate += count_later_runs(run_dir, make_key(saved_plan), format_signature(saved_plan, signature))
     return SavedFailure(
         run_dir,
         signature,
@@ -333,6 +336,7 @@ class _VerifySource(CaseSource[VerifyResult]):
             is_cancelable=True,
             scope=self._failure.scope,
             replays_failure=False,
+            origin=trace_origin(plan, self.overrides, Purpose.VERIFY),
         )
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:

@@ -36,6 +36,7 @@ from weaklink.harness.results.lookup import find_results_directory, find_run_dir
 from weaklink.harness.results.outcomes import CheckOutcome
 from weaklink.harness.results.repro_command import format_replay_command, format_verify_command
 from weaklink.harness.results.run_evidence import RunEvidence
+from weaklink.harness.results.run_origin import Purpose, trace_origin
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.series import select_episodes
 
@@ -232,7 +233,11 @@ def run_again(replay: ReplaySetup, changed_inputs: str = "") -> int:
     plan = replay.plan
     overrides = replay.overrides
     try:
-        options = replace(make_run_options(plan, overrides, replay.command), replay_failure=False)
+        options = replace(
+            make_run_options(plan, overrides, replay.command),
+            origin=trace_origin(plan, overrides, Purpose.REPLAY),
+            replay_failure=False,
+        )
         outcome, _ = run_in_user_namespace(
             partial(run_with_progress, run_catching_errors, options), plan
         )

@@ -2,7 +2,8 @@
 
 A saved plan has only the options that its author set, so it relies on the names and the defaults of
 the version that saved it. When it is read, former names are replaced, and former defaults are
-written into it. Its file is never changed. Accepted failures gain their cells in the same way.
+written into it. Its file is never changed. In the same way, accepted failures gain their cells
+and episodes, runs their origin, and tallies their table of counts.
 The other stored files have only gained fields, or a marker.
 
 A comment in the plan gives its format. The plan therefore keeps its meaning wherever it is read
@@ -19,9 +20,11 @@ from pathlib import Path
 
 from weaklink.harness.plan.migration.acceptances import (
     EVERY_CELL,
+    EVERY_EPISODE,
     migrate_accepted_failures,
     migrate_cell,
 )
+from weaklink.harness.plan.migration.counts import derive_origin, migrate_tally
 from weaklink.harness.plan.migration.format_1 import (
     add_former_outcomes,
     has_changed_rules,
@@ -44,12 +47,14 @@ from weaklink.harness.plan.yaml_source import PlanNode
 
 __all__ = [
     "EVERY_CELL",
+    "EVERY_EPISODE",
     "FORMAT_LINE",
     "FORMAT_VERSION",
     "OLDEST_FORMAT",
     "READABLE_FORMATS",
     "add_former_directories",
     "add_former_outcomes",
+    "derive_origin",
     "dump_saved_plan",
     "find_format_comment",
     "has_changed_rules",
@@ -57,6 +62,7 @@ __all__ = [
     "migrate_accepted_failures",
     "migrate_cell",
     "migrate_plan",
+    "migrate_tally",
     "omit_former_defaults",
     "read_plan_format",
     "reject_newer_format",

@@ -324,7 +324,8 @@ def _generate_damage_plan(
     if can_damage_files(varied.system):
         current = varied
     cluster = draw_cluster(current, base, experience, turn, rng)
-    faults = episodes.name_episode("damage-files", draw_damage(cluster, experience.file_kinds, rng))
+    damage = draw_damage(cluster, experience.file_kinds, rng)
+    faults = episodes.name_episode("damage-files-1", damage)  # Every drawn episode has a number.
     return _add_usable_faults(current.with_changes(time_limit=SECOND), faults)  # It runs once.
 
 

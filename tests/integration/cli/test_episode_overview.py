@@ -10,23 +10,24 @@ from typing import Any
 from urllib.parse import unquote
 
 import pytest
-from msgspec.structs import replace
 
 from tests.integration.plans.test_finding_graphs import kill, make_failing_plan, run_saved
 from weaklink.checker.interface import CheckBudget, CheckResult, Verdict
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.build.build import build_plan
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.interfaces.system import plugin
 from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.report import write_results_index
 from weaklink.harness.report.text.failure_report import render_standalone_markdown
-from weaklink.harness.results.campaign_stats import SavedRunSummary, describe_configuration
 from weaklink.harness.results.results_export import export_results
 from weaklink.harness.results.results_merge import copy_job_results
+from weaklink.harness.results.run_origin import make_key
 from weaklink.harness.results.saved_table import load_table
 from weaklink.harness.results.triage import load_triage
+from weaklink.harness.run.series import select_episodes
 
 HOSTILE_NAME = "<script>|[a](b)"
 QUIET = {"episode": "quiet", "fault": "slow", "targets": "n2", "delay": "1ms", "duration": "100ms"}
@@ -161,9 +162,8 @@ def test_cluster_that_passed_is_no_pass_of_the_plan_even_without_its_main_run(
 
 
 def test_pass_of_one_episode_says_nothing_about_the_whole_plan() -> None:
-    whole = SavedRunSummary("store", driver="live", reproduce="weaklink run store.yaml")
-    part = replace(whole, reproduce=f"{whole.reproduce} --episode pause")
-    assert describe_configuration(part) != describe_configuration(whole)
+    whole = build_plan(make_failing_plan("deaf", kill("n3"), QUIET))
+    assert make_key(select_episodes(whole, ["quiet"]).plan) != make_key(whole.plan)
 
 
 def test_github_summary_has_the_table_once(

@@ -39,7 +39,7 @@ from weaklink.harness.results.results_export import export_results
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.run.options import RunOptions
-from weaklink.harness.search import campaign
+from weaklink.harness.search import run_task
 from weaklink.harness.search.target_failure import select_target_failure
 from weaklink.harness.search.verify import load_saved_failure
 
@@ -148,7 +148,7 @@ class FakeBuild:
         self._results["no helper"] = replace(self._results["error"], error=helper.info)
         self._script: Script = lambda plan, number: "passes"
         self.runs: list[Plan] = []
-        monkeypatch.setattr(campaign, "run_catching_errors", self._run)
+        monkeypatch.setattr(run_task, "run_catching_errors", self._run)
 
     def _run(self, plan: Plan, options: RunOptions) -> RunResult:
         self.runs.append(plan)

@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.integration.plans.test_episodes import CRASH, ISOLATE, make_plan, run
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.symptoms import STALE_READ, Promise
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.build.episode_stage import EpisodeStage
 from weaklink.harness.executors.series import run_test
@@ -103,12 +105,21 @@ def test_plan_may_keep_its_cluster_after_a_violation(keys: dict[str, Any], exit_
     assert bool(result.episode_table.findings) == (exit_code == EXIT_FAILED)
 
 
-def test_accepted_failure_does_not_keep_later_episodes_from_running() -> None:
-    plan = make_stale_plan(ISOLATE_LEADER, QUIET)
+@pytest.mark.parametrize("keys", [{}, {"stop_on": "invalid"}])
+def test_accepted_failure_does_not_keep_later_episodes_from_running(keys: dict[str, str]) -> None:
+    plan = make_stale_plan(ISOLATE_LEADER, QUIET, **keys)
     first = run_plan(plan, RunOptions(findings_only=True))
     assert not first.episodes.is_complete
-    options = RunOptions(findings_only=True, accepted_failures={first.signature: "known"})
-    assert run_plan(plan, options).episodes.is_complete
+    accepted = dict.fromkeys(first.circumstances, "known")
+    result, _ = run_series(plan, accepted_failures=accepted, fail_fast=True)
+    assert result.accepted_reason
+    assert list_verdicts(result.episode_table)[1:] == [("quiet", Verdict.VALID)]
+
+
+def test_deadline_is_for_all_clusters_together() -> None:
+    plan = replace(make_stale_plan(ISOLATE_LEADER, QUIET), episode_deadline=SECOND)
+    result, plans = run_series(plan)
+    assert (len(plans), result.episode_table.unfinished) == (1, ("quiet",))
 
 
 def test_rows_are_published_in_order_and_never_change() -> None:

@@ -6,8 +6,10 @@ from itertools import product
 
 import pytest
 
-from weaklink.checker.interface import CheckResult, Verdict
+from weaklink.checker.interface import CheckResult, Verdict, apply_gaps
+from weaklink.checker.proof.codes import FindingCode
 from weaklink.checker.proof.findings import Finding
+from weaklink.checker.proof.gaps import Gap, GapCode
 from weaklink.harness.check.accepted_failures import (
     list_new_signatures,
     mark_accepted_checks,
@@ -67,3 +69,17 @@ def test_run_is_accepted_exactly_if_it_failed_and_nothing_is_new() -> None:
 )
 def test_similar_signature_accepts_nothing(signature: str) -> None:
     assert not get_accepted_reason(check_run({"linearizable": ("old",)}, {signature: "Issue 7"}))
+
+
+@pytest.mark.parametrize(
+    "code", [*GapCode, FindingCode.FAULT_NOT_APPLIED, FindingCode.OPERATION_NEVER_INVOKED]
+)
+def test_what_did_not_run_is_never_accepted(code: str) -> None:
+    skipped = CheckResult.unknown(Finding(str(code), ""))
+    if isinstance(code, GapCode):
+        skipped = apply_gaps(CheckResult(Verdict.VALID, gaps=(Gap(code, "", ""),)), ())
+    outcomes = check_run({"linearizable": ("old",)}, {})
+    outcomes["coverage"] = compare_with_expected("coverage", skipped, {})
+    assert list_new_signatures(PLAN, outcomes) == ["toy: linearizable: old"]
+    reasons = REASONS | {f"toy: coverage: unknown: {code}": "Issue 7"}
+    assert not get_accepted_reason(mark_accepted_checks(PLAN, outcomes, reasons))

@@ -22,7 +22,7 @@ from weaklink.harness.run.run_plan import run_plan
 PARTITION = {"fault": "partition", "targets": "leader"}
 
 
-def find_in_run(system: dict[str, Any], *nemesis: dict[str, Any]) -> Circumstances:
+def find_in_run(system: dict[str, Any], *nemesis: dict[str, Any], **keys: Any) -> Circumstances:
     plan = {
         "system": system,
         "workload": {"name": "register", "keys": 1, "round_robin_reads": True},
@@ -32,7 +32,7 @@ def find_in_run(system: dict[str, Any], *nemesis: dict[str, Any]) -> Circumstanc
         "time_limit": "4s",
         "seed": 1,
     }
-    result = run_plan(load_plan(plan), RunOptions())
+    result = run_plan(load_plan(plan | keys), RunOptions())
     return result.circumstances[result.signature][0]
 
 
@@ -70,7 +70,14 @@ def test_read_from_a_deposed_leader_is_during_its_partition() -> None:
     )
 
 
-def test_episode_is_named_without_its_number() -> None:
+def test_episode_of_a_plan_takes_the_place_of_the_faults() -> None:
     system = {"name": "raft", "bug": "reads-without-round"}
     found = find_in_run(system, {**PARTITION, "episode": "cut-off-17", "duration": "2s"})
-    assert found.faults == "in episode cut-off"
+    assert (found.episode, found.faults) == ("cut-off-17", "")
+
+
+def test_drawn_episode_is_named_among_the_faults_without_its_number() -> None:
+    system = {"name": "raft", "bug": "reads-without-round"}
+    episode = {**PARTITION, "episode": "cut-off-17", "duration": "2s"}
+    found = find_in_run(system, episode, name="fuzz-a", thresholds={"all_faults_applied": False})
+    assert (found.episode, found.faults) == ("", "in episode cut-off")

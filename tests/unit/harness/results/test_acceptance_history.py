@@ -7,8 +7,9 @@ from random import Random
 
 import pytest
 
+from tests.support.builders.counts import make_counts
 from weaklink.harness.results.acceptance_history import find_obsolete_reasons, track_acceptances
-from weaklink.harness.results.campaign_stats import PlanFileTally, RunTally
+from weaklink.harness.results.campaign_stats import AcceptedEntries, RunTally
 
 NOW = datetime(2027, 1, 1, tzinfo=UTC)
 
@@ -16,12 +17,9 @@ NOW = datetime(2027, 1, 1, tzinfo=UTC)
 def make_night(
     failed: int, passed: int, *, reason: str = "Issue 7", file: str = "a", config: str = "sim"
 ) -> RunTally:
-    tally = PlanFileTally(passed={config: passed})
-    if reason:
-        tally.reasons["bug"] = reason
-    if failed:
-        tally.failed["bug"] = {config: failed}
-    return RunTally(NOW, NOW, plan_files={file: tally})
+    entries = AcceptedEntries({"bug": reason} if reason else {})
+    counts = [make_counts(config, passed, failed, scope=file)]
+    return RunTally(NOW, NOW, counts=counts, plan_files={file: entries})
 
 
 def is_obsolete(*nights: RunTally) -> bool:

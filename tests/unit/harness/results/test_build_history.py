@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
-from weaklink.harness.results.build_history import BuildTally, FailureOrigin, find_origin
+from tests.support.builders.counts import make_counts
+from weaklink.harness.results.build_history import FailureOrigin, find_first_build
 from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.results.run_counts import Counts, find_sites
 
-STARTED = datetime(2030, 1, 1, tzinfo=UTC)
+SITES = find_sites([make_counts("plan", 0, 1)], "bug")
 
 
-def night(commit: str, passed: int = 0, failed: int = 0, plan: str = "plan") -> BuildTally:
+def night(commit: str, passed: int = 0, failed: int = 0, plan: str = "plan") -> Counts:
     build = ProgramBuild(commit * 40, commit * 64)
-    return BuildTally(build, STARTED, {plan: passed}, {"stale": failed} if failed else {})
+    return make_counts(plan, passed, failed, build=build)
 
 
-def locate(earlier: list[BuildTally], *onset: BuildTally) -> FailureOrigin:
-    origin = find_origin("stale", ["plan"], earlier, onset)
+def locate(earlier: list[Counts], *onset: Counts) -> FailureOrigin:
+    origin = find_first_build("bug", SITES, earlier, onset)
     assert origin
     return origin
 
@@ -39,16 +39,16 @@ def test_passes_before_an_earlier_occurrence_do_not_count() -> None:
 
 
 def test_error_without_a_digest_belongs_to_the_build_of_its_commit() -> None:
-    error = BuildTally(ProgramBuild("b" * 40), STARTED, failed={"stale": 1})
+    error = make_counts("plan", 0, 1, build=ProgramBuild("b" * 40))
     assert locate([night("a", 9)], night("b", 9), error).commit_range == ("a" * 9, "b" * 9)
 
 
 def test_saved_commit_that_is_no_hash_is_not_shown() -> None:
-    forged = BuildTally(ProgramBuild("$(reboot)", "a" * 64), STARTED, {"plan": 9})
+    forged = make_counts("plan", 9, build=ProgramBuild("$(reboot)", "a" * 64))
     origin = locate([forged], night("b", 0, 9))
     assert origin.commit_range is None
     assert "reboot" not in str(origin)
 
 
 def test_results_without_builds_have_no_origin() -> None:
-    assert find_origin("stale", ["plan"], [], []) is None
+    assert find_first_build("bug", SITES, [], [make_counts("plan", 0, 1)]) is None

@@ -7,6 +7,7 @@ from itertools import combinations, product
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
 from weaklink.harness.base.options import OptionErrors
@@ -35,6 +36,8 @@ def is_changed(before: Sequence[Occurrences], now: Sequence[Occurrences]) -> boo
         pytest.param(count(100, follower=30), count(100, follower=30, leader=15), id="added"),
         pytest.param(count(100, leader=5), count(100, leader=40), id="more-frequent"),
         pytest.param(count(100, leader=90), count(100, leader=10), id="less-frequent"),
+        pytest.param(count(11, leader=1), count(12, leader=8), id="few-runs"),
+        pytest.param(count(11, leader=1), count(12, leader=7), id="few-runs"),
         pytest.param(count(50, follower=10), count(9, "b", leader=3), id="other-options"),
     ],
 )
@@ -50,6 +53,8 @@ def test_clear_difference_is_a_change(before: list[Occurrences], now: list[Occur
         pytest.param(count(4, a=1, b=1, c=1, d=1), count(4, e=1, f=1, g=1, h=1), id="varied"),
         pytest.param(count(10**6, leader=10**5), count(10**6, leader=120_000), id="small-shift"),
         pytest.param(count(100, leader=90), count(100), id="fixed"),
+        pytest.param(count(11, leader=1), count(12, leader=4), id="few-runs"),
+        pytest.param(count(1, leader=1), count(100, leader=1), id="lucky-first-run"),
         pytest.param(count(100, leader=90), count(100, "b", leader=1), id="other-options"),
     ],
 )
@@ -61,6 +66,14 @@ def test_same_programs_may_fail_at_another_rate_but_not_in_other_circumstances()
     before = count(100, leader=90)
     assert not describe_change(before, count(100, leader=10), has_same_programs=True)
     assert describe_change(before, count(100, follower=10), has_same_programs=True)
+
+
+@pytest.mark.parametrize("field", ["episode", "plan_digest"])
+def test_rate_is_compared_only_in_the_same_episode_of_the_same_plan(field: str) -> None:
+    before = [replace(line, **{field: "a"}) for line in count(100, leader=5)]
+    (now,) = count(100, leader=50)
+    assert is_changed(before, [replace(now, **{field: "a"})])
+    assert not is_changed(before, [replace(now, **{field: "b"})])
 
 
 def test_new_circumstances_are_listed() -> None:

@@ -39,10 +39,10 @@ def save_campaign(signature: str, saved_command: str, version: int | None = None
     )
     tally = RunTally(STARTED, STARTED, directories=[RUN_NAME])
     for _ in range(20):
-        tally.add_run(run, STARTED, "", signature)
+        tally.add_test([run])
     run.reproduce = saved_command
     run.format_version = version or run.format_version
-    tally.add_run(run, STARTED, RUN_NAME, signature)
+    tally.add_test([run])
     save_tally("first", tally, version)
     (RESULTS / RUN_NAME / "results.json").write_text(json.dumps(to_builtins(run)))
 

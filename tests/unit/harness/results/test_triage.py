@@ -76,10 +76,17 @@ def write_campaign(
                 tally.directories.append(directory := f"{plan}/{run_dir.name}")
             command = f"weaklink run {plan}.yaml{flags}"
             record = SavedRunSummary(
-                plan, driver="sim", exit_code=int(bool(failure)), reproduce=command, summary=failure
+                plan,
+                driver="sim",
+                exit_code=int(bool(failure)),
+                reproduce=command,
+                summary=failure,
+                signature=failure,
             )
             for _ in range(count):
-                tally.add_run(record, hours_after_start(hours), directory, failure)
+                tally.add_test([record])
+                if failure:
+                    tally.add_failure(record, hours_after_start(hours), directory)
     (results / TALLIES_DIRECTORY).mkdir(parents=True, exist_ok=True)
     write_json(results / TALLIES_DIRECTORY / f"{hours}-{name.replace('/', '-')}.json", tally)
 
@@ -96,12 +103,13 @@ def test_generated_live_run_counts_although_its_command_names_its_own_directory(
         started = hours_after_start(24 * night)
         run = SavedRunSummary("fuzz-a", driver="live", exit_code=int(bool(failure)))
         run.build = ProgramBuild("abc"[night] * 40)
-        directory = ""
-        if failure:
-            directory = f"fuzz-a/{format_directory_name(started)}"
-            run.reproduce = f"weaklink run results/{directory}/plan.yaml --seed 1"
         tally = RunTally(started, started, campaigns=["fuzz"])
-        tally.add_run(run, started, directory, failure)
+        if failure:
+            run.signature = failure
+            run.directory = f"fuzz-a/{format_directory_name(started)}"
+            run.reproduce = f"weaklink run results/{run.directory}/plan.yaml --seed 1"
+            tally.add_failure(run, started, run.directory)
+        tally.add_test([run])
         write_json(tmp_path / TALLIES_DIRECTORY / f"{night}.json", tally)
     group = find_group(tmp_path)
     assert group.origin and group.origin.commit_range == ("a" * 9, "b" * 9)

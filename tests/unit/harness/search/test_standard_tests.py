@@ -15,15 +15,20 @@ from tests.unit.harness.search.random_plans.test_live_plans import UndeclaredSto
 from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.build import build_plan, load_plan
+from weaklink.harness.build.plan_builder import as_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
+from weaklink.harness.check.episode_verdicts import has_drawn_episodes
 from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.interfaces.external_settings import ExternalCapabilities
 from weaklink.harness.interfaces.guarantees import Guarantee
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.episode_table import EpisodeRow, EpisodeTable
+from weaklink.harness.results.run_origin import Purpose
 from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.run.options import RunOptions
+from weaklink.harness.run.series import list_episode_names
 from weaklink.harness.search.base_plans import load_base_plans
 from weaklink.harness.search.campaign_acceptances import CampaignAcceptances
 from weaklink.harness.search.failures import SavedExample
@@ -40,6 +45,8 @@ def make_tests(**keys: Any) -> StandardTests:
 
 
 def make_result(plan: Plan, exit_code: int, finished: int, duration_s: float = 1) -> RunResult:
+    names = list_episode_names(plan) or ["crash"]
+    rows = tuple(EpisodeRow(name, {}) for name in names)
     return RunResult(
         plan.name,
         "",
@@ -53,6 +60,7 @@ def make_result(plan: Plan, exit_code: int, finished: int, duration_s: float = 1
         1,
         "",
         episodes=EpisodeTotals(finished, planned=20),
+        episode_table=EpisodeTable(rows, unfinished=tuple(names[-1:] if finished < 20 else ())),
     )
 
 
@@ -62,6 +70,11 @@ def test_standard_test_has_the_thresholds_and_exclusions_of_its_base_plan() -> N
     assert plan.has_standard_test
     assert plan.excluded_episodes.items() >= excluded.items()
     assert plan.thresholds.all_faults_applied
+
+
+def test_standard_test_without_thresholds_is_not_taken_for_drawn_episodes() -> None:
+    (plan,) = make_tests(thresholds={"all_faults_applied": False}).plans.values()
+    assert not has_drawn_episodes(build_plan(plan).plan)
 
 
 @pytest.mark.parametrize(("keys", "clients"), [({}, 60), ({"concurrency": 4}, 4)])
@@ -118,19 +131,11 @@ def test_standard_test_must_pass_as_a_whole_or_fail(
     assert bool(list(tests.find_gaps())) == is_gap
 
 
-@pytest.mark.parametrize(
-    ("deadline", "is_gap"), [(10 * SECOND, True), (60 * SECOND, False), (None, False)]
-)
-def test_accepted_failure_does_not_excuse_a_lack_of_time(
-    deadline: int | None, is_gap: bool
-) -> None:
+@pytest.mark.parametrize(("finished", "is_gap"), [(3, True), (20, False)])
+def test_accepted_failure_excuses_no_episode(finished: int, is_gap: bool) -> None:
     tests = make_tests()
-    plan = replace(tests.plans[0], episode_deadline=deadline)
-    result = replace(
-        make_result(plan, EXIT_FAILED, 3),
-        episodes=EpisodeTotals(3, planned=20, duration=11 * SECOND),
-        accepted_reason="It is known.",
-    )
+    plan = tests.plans[0]
+    result = replace(make_result(plan, EXIT_FAILED, finished), accepted_reason="It is known.")
     tests.add(plan, result)
     assert bool(list(tests.find_gaps())) == is_gap
 
@@ -143,14 +148,15 @@ def search(
     plans: list[Plan] = []
     now_s = [0.0]
 
-    def run(plan: Plan, options: RunOptions) -> RunResult:
+    def run(runnable: Any, options: RunOptions) -> RunResult:
+        plan = as_plan(runnable)
         plans.append(plan)
-        needed = STANDARD_TIME if plan.has_standard_test else plan.time_limit
+        needed = STANDARD_TIME if options.origin.purpose is Purpose.STANDARD else plan.time_limit
         duration = min(needed, plan.episode_deadline or needed)
         now_s[0] += duration / SECOND
         return make_result(plan, EXIT_OK, 20 * duration // needed, duration / SECOND)
 
-    monkeypatch.setattr("weaklink.harness.search.campaign.run_catching_errors", run)
+    monkeypatch.setattr("weaklink.harness.search.run_task.run_catching_errors", run)
     monkeypatch.setattr(time, "monotonic", lambda: now_s[0])
     monkeypatch.chdir(tmp_path)
     Path("base.yaml").write_text("{system: raft, workload: register, driver: live}")
@@ -160,7 +166,7 @@ def search(
 @pytest.mark.slow
 def test_default_time_begins_after_the_standard_test(search: Any) -> None:
     (standard, *drawn), result = search(None)
-    assert standard.has_standard_test
+    assert standard.has_episodes and standard.thresholds.all_faults_applied
     assert sum(plan.time_limit for plan in drawn) >= 60 * SECOND
     assert result.passed
     assert result.episode_rate.count == 20 * len(result.runs)

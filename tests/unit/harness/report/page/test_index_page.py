@@ -254,7 +254,10 @@ def test_verdicts_of_each_plan_include_runs_that_were_not_kept(tmp_path: Path) -
         for plan, exit_codes in night.items():
             for code in exit_codes:
                 run = SavedRunSummary(plan=plan, exit_code=code)
-                tally.add_run(run, started, "", f"failure {code}" if code else "")
+                if code:
+                    run.signature = f"failure {code}"
+                    tally.add_failure(run, started, "")
+                tally.add_test([run])
         write_json(tmp_path / f"sessions/{day}.json", tally)
     add_report(write_run(tmp_path, "b", "20270102T010000.000+0000", exit_code=1))
 

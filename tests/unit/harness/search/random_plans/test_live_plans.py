@@ -373,7 +373,7 @@ def test_unsaved_live_run_has_no_command(tmp_path: Path, monkeypatch: pytest.Mon
             options.command,
         )
 
-    monkeypatch.setattr("weaklink.harness.search.campaign.run_catching_errors", fail_without_saving)
+    monkeypatch.setattr("weaklink.harness.search.run_task.run_catching_errors", fail_without_saving)
     monkeypatch.chdir(tmp_path)
     Path("base.yaml").write_text("{system: raft, workload: register, driver: live}")
     (run,) = weaklink.fuzz("base.yaml", max_time="0s", seed=1).runs
