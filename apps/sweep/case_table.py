@@ -13,9 +13,11 @@ from weaklink.apps.sweep.options import SweepOptions
 from weaklink.apps.sweep.result import STATE_FILE, CaseResult, SweepState, load_sweep_state
 from weaklink.apps.sweep.selection import CaseSelection
 from weaklink.apps.sweep.session_spec import CaseKind
-from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus
+from weaklink.apps.sweep.sweep_cases import SweepCase, SweepStatus, accept_open_statuses
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.plan.dump import dump_plan
+from weaklink.harness.plan.dump import digest_plan, dump_plan
+from weaklink.harness.plan.parser import PlanDraft
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.results.run_directory import write_json
 
 
@@ -65,7 +67,7 @@ class CaseTable:
             saved = load_sweep_state(path)
         except UserError as error:
             raise UserError(f"{error}; omit --resume to start again") from None
-        if saved.plan != self.state.plan:
+        if not _have_same_meaning(saved.plan, self.state.plan, path):
             raise UserError(f"{path}: the plan has changed; omit --resume to start again")
         self.state = replace(self.state, results=saved.results)
 
@@ -124,3 +126,17 @@ class CaseTable:
         """Write a result to disk immediately, so that an interruption does not lose it."""
         self.state.results[case.key] = result
         write_json(self.directory / STATE_FILE, self.state)
+
+
+def _have_same_meaning(saved: str, current: str, path: Path) -> bool:
+    """Compare the texts of two plans. Another release may write the same plan differently."""
+    try:
+        first, second = (
+            PlanDraft(path, environ=UnexpandedEnviron(), text=text).parse().require_valid()
+            for text in (saved, current)
+        )
+    except UserError:
+        return saved == current
+    # Today's sweep adds the statuses that were the default in release 0.1.0.
+    saved_digests = {digest_plan(first), digest_plan(accept_open_statuses(first))}
+    return first.seed == second.seed and digest_plan(second) in saved_digests

@@ -152,6 +152,18 @@ def test_sweep_is_checked_and_accepted() -> None:
     assert "POST /" in Path("sweep.accepted.yaml").read_text()
 
 
+@NEEDS_APPS
+@pytest.mark.usefixtures("in_process_runs")
+def test_sweep_is_resumed_unless_its_plan_has_changed(capsys: pytest.CaptureFixture[str]) -> None:
+    command = ["sweep", "sweep.yaml", "--resume", "--jobs=1", "--effect=crash-before"]
+    assert main([*command, "--set=settle=2s"]) == EXIT_USAGE
+    assert "the plan has changed" in capsys.readouterr().err
+    state_file = RESULTS / "sweeps/sweep/sweep.json"
+    saved = json.loads(state_file.read_text())["results"]
+    assert main(command) != EXIT_USAGE
+    assert json.loads(state_file.read_text())["results"].keys() >= saved.keys()
+
+
 @pytest.mark.parametrize(
     ("file", "command"),
     [
