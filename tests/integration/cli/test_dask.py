@@ -20,8 +20,10 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import ExecutorConfig
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.results.matrix_record import load_matrices
+from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask
 from weaklink.harness.search.chaos import chaos_search
@@ -392,3 +394,20 @@ def test_worker_version_mismatches_are_listed() -> None:
     ]
     assert cluster.find_version_mismatches(local, remote) == mismatches
     assert cluster.find_version_mismatches(local, local) == []
+
+
+def test_each_cluster_of_a_remote_test_gets_a_free_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("WEAKLINK_SESSION", "night")
+    runs = []
+    for second in range(2):
+        started = f"2030-01-01T00:00:0{second}+00:00"
+        directory = Path(f"results/a/20300101T00000{second}.000+0000")
+        directory.mkdir(parents=True)  # A run of another worker has that name.
+        runs.append(RunResult("a", "", 0, DriverKind.SIM, started, directory, {}, 1, 0, 0, ""))
+    files: dict[str, bytes | str] = {f"{run.directory}/plan.yaml": b"" for run in runs}
+    for run, stored in zip(runs, cluster._store_remote_files(runs, files), strict=True):
+        assert stored.directory != run.directory
+        assert {path.name for path in stored.directory.iterdir()} == {"plan.yaml", "session-id"}
