@@ -158,6 +158,18 @@ def test_third_party_program_has_expected_verdict(name: str, tmp_path: Path) -> 
     assert run_until_conclusive(load_plan(PROGRAM_PLANS[name]), tmp_path).exit_code == 0
 
 
+def test_node_that_has_only_opened_its_peer_port_has_no_wrong_port() -> None:
+    source = "import socket, sys\nsocket.create_server(('127.0.0.1', int(sys.argv[2]))).accept()"
+    system = {
+        "command": [sys.executable, "-c", source, "{client}", "{peer}"],
+        "ports": ["client", "peer"],
+        "client": {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}"}}},
+        "startup_timeout": "3s",
+    }
+    with pytest.raises(InfrastructureError, match="nothing listens on port"):
+        weaklink.run({"system": system, "nodes": 1, "driver": "live", "workload": "register"})
+
+
 def test_wrong_port_and_missing_script_are_diagnosed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -164,8 +164,10 @@ class ExternalNetwork:
     async def describe_wrong_port(self, member: ClusterMember) -> str:
         """Return a message if a running node listens on other ports than its client port, or ""."""
         assert member.process is not None
-        port = self.addresses[member.name].ports["client"]
-        return await member.host.call(describe_wrong_port, member.process.pid, port)
+        ports = self.addresses[member.name].ports
+        others = [port for name, port in ports.items() if name != "client"]
+        pid = member.process.pid
+        return await member.host.call(describe_wrong_port, pid, ports["client"], others)
 
     async def route_new_ports(self, member: ClusterMember) -> None:
         """Make the ports reachable that a node has opened in addition to its assigned ones."""

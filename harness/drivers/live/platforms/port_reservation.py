@@ -186,11 +186,11 @@ def describe_port_conflict(address: str, ports: Sequence[int]) -> str:
     return ""
 
 
-def describe_wrong_port(session_id: int, port: int) -> str:
+def describe_wrong_port(session_id: int, port: int, other_ports: Sequence[int]) -> str:
     """Return a message if a node listens on other ports instead of its assigned `port`.
 
-    `session_id` is the Unix session of the node's processes. Returns "" if they listen on `port` or
-    on no port, or if that cannot be determined.
+    `session_id` is the Unix session of the node's processes. Returns "" if they listen on `port`,
+    on no port but their `other_ports`, or if that cannot be determined.
     """
     table = read_tcp_table(session_id)  # From the session's network namespace.
     port_by_inode = {
@@ -205,9 +205,10 @@ def describe_wrong_port(session_id: int, port: int) -> str:
         for _, inode in iter_session_sockets([session_id])
         if inode in port_by_inode
     }
-    if not listening_ports or port in listening_ports:
+    wrong_ports = listening_ports.difference(other_ports)
+    if not wrong_ports or port in listening_ports:
         return ""
-    actual = " and ".join(map(str, sorted(listening_ports)))
+    actual = " and ".join(map(str, sorted(wrong_ports)))
     return f"the node listens on port {actual} instead of its assigned port {port}"
 
 
