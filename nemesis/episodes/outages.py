@@ -171,7 +171,7 @@ class Outages:
             waited = self._runner.now - start
             self.longest_failover = max(self.longest_failover, waited)
             return Failover(FailoverOutcome.NOT_NEEDED, waited)
-        if self._is_over() or not self._has_majority(nodes_out):
+        if self._is_over() or not self._has_majority(nodes_out | self._observer.lost_nodes):
             return Failover(FailoverOutcome.NOT_EXPECTED)
         if not is_expected:
             return Failover(FailoverOutcome.ABSENT)
