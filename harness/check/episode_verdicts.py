@@ -15,7 +15,6 @@ from weaklink.checker.proof.anomaly import Anomaly
 from weaklink.checker.proof.findings import Finding
 from weaklink.checker.proof.symptoms import (
     FAILED_WRITE_APPLIED,
-    LOST_WRITES,
     NODE_CRASHED,
     Promise,
     Symptom,
@@ -48,7 +47,7 @@ from weaklink.harness.results.outcomes import (
     primary_failures,
 )
 from weaklink.harness.results.signature import FailureSignature
-from weaklink.nemesis.catalog import IO_ERROR, DataEffect, NodeEffect, get_fault_type
+from weaklink.nemesis.catalog import NodeEffect, get_fault_type
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.episodes import (
     EpisodeEnd,
@@ -62,13 +61,9 @@ NO_FAILOVER = Symptom(Promise.FAILOVER, "no failover")
 MIN_SHOWN_RECOVERY = SECOND  # The service check cannot time a quicker recovery well.
 MAX_DETAIL_LINES = 12  # Enough for the end of a stack trace.
 LOG_DELAY = 250 * MS  # A line gets the time at which Weaklink noticed it, which is later.
-_NOT_DURABLE_REMEDY = (
-    "If a node is meant to come back empty, because it keeps its state in memory, set "
-    "`durable: false` under `system`."
-)
 _WRONG_DECLARATION_REMEDY = (
-    "If your server may give that response to a write that takes effect, narrow the `fail_if` or "
-    "`fail_on` that matches it."
+    "If your server may give that response to a write that takes effect, narrow or remove the "
+    "`fail_if` or `fail_on` that matches it."
 )
 _OK = EpisodeCell(Verdict.VALID)
 _UNKNOWN = EpisodeCell(Verdict.UNKNOWN)
@@ -343,23 +338,8 @@ def _describe_violation(
         check,
         str(FailureSignature.from_finding(check, Verdict.INVALID, finding)),
         tuple(map(strip_control_chars, details[-MAX_DETAIL_LINES:])),
-        finding.remedy
-        or _suggest_no_durability(plan, episode, symptom)
-        or _question_declarations(plan, symptom),
+        finding.remedy or _question_declarations(plan, symptom),
     )
-
-
-def _suggest_no_durability(plan: Plan, episode: str, symptom: Symptom) -> str:
-    """Return the remedy for a program that loses writes in a restart with intact disks, or ""."""
-    is_durable = "command" in plan.system.options and plan.system.options.get("durable", True)
-    if symptom != LOST_WRITES or not is_durable:
-        return ""
-    types = [get_fault_type(fault.name, fault.options) for fault in _list_faults(plan, episode)]
-    has_intact_disks = all(
-        each.data_effect is DataEffect.NONE and each is not IO_ERROR for each in types
-    )
-    has_restart = _find_disturbance(plan, episode) is Disturbance.CRASH
-    return _NOT_DURABLE_REMEDY if has_restart and has_intact_disks else ""
 
 
 def _question_declarations(plan: Plan, symptom: Symptom) -> str:

@@ -122,7 +122,7 @@ def test_store_without_files_is_recognized() -> None:
     assert list_state_notes(result) == [NoteCode.NO_STORED_FILES]
     [finding] = result.episode_table.findings
     assert finding.symptom == LOST_WRITES
-    assert "`durable: false`" in finding.remedy
+    assert any("`durable: false`" in note.message for note in result.notes)
 
 
 def test_each_crash_without_a_return_gets_a_cluster(tmp_path: Path) -> None:
