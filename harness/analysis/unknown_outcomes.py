@@ -61,7 +61,10 @@ def warn_undeclared_response(history: History) -> Iterator[RunNote]:
     elif not is_refusal and _are_mismatches(requests):
         advice = f"If it means that the data did not allow them, add `mismatch_if: {condition}`"
     else:
-        advice = f"If such a request can never take effect, add `fail_if: {condition}`"
+        advice = (
+            "A deposed leader may give such an answer for an update that still takes effect. Only "
+            f"if your source rules that out, add `fail_if: {condition}`"
+        )
     message = (
         f"{len(requests):,} of {len(updates):,} updates got {answer}, so their outcomes are "
         f"unknown. {advice} under `client`"
