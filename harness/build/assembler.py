@@ -86,7 +86,12 @@ class RunAssembler:
         log: Callable[[str], None] | None,
     ) -> Interpreter:
         """Construct the interpreter that executes `generator`, and passes events to `record`."""
-        return Interpreter(generator, self._plan.concurrency, record, log=log)
+        plan = self._plan
+        # In simulated time, a reaction is immediate. In real time, it takes at least a nanosecond.
+        reaction_time = 1 if plan.driver is DriverMode.LIVE else 0
+        return Interpreter(
+            generator, plan.concurrency, record, log=log, reaction_time=reaction_time
+        )
 
     def build_health_check(
         self, built: BuiltPlan, checkers: Mapping[str, Checker]

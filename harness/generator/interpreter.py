@@ -50,6 +50,9 @@ class Interpreter:
     op of the history in order, with its index and time set. `log` receives the messages of
     `generator.log`. A completion that does not match the pending invocation is a harness bug, and
     raises AssertionError.
+
+    What follows a completion is recorded `reaction_time` later. Checkers take operations of two
+    clients for concurrent if one begins at the very time at which the other ends.
     """
 
     def __init__(
@@ -59,8 +62,10 @@ class Interpreter:
         record: Callable[[Op], object],
         *,
         log: Callable[[str], object] | None = None,
+        reaction_time: Nanos = 0,
     ) -> None:
         assert concurrency > 0
+        self._reaction_time = reaction_time
         self._generator: Generator = to_generator(generator)
         self._record = record
         self._log = log or (lambda message: None)
@@ -105,6 +110,7 @@ class Interpreter:
         event = _with_index_and_time(op, self._index, now)
         self._index += 1
         self._record(event)
+        now = self._now = now + self._reaction_time
         previous = self._generator
         if previous.wants_events:
             self._generator = previous.update(self._context(now), event)

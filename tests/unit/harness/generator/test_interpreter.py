@@ -87,6 +87,16 @@ def test_pending_nemesis_op_does_not_keep_a_free_client_idle():
     assert isinstance(commands[0], InvokeCommand)
 
 
+@pytest.mark.parametrize("reaction_time", [0, 1])
+def test_reaction_time_separates_an_invocation_from_the_completion_before_it(reaction_time):
+    events = []
+    ops = [invoke("write", 1), invoke("read", None)]
+    interpreter = Interpreter(gen.clients(ops), 1, events.append, reaction_time=reaction_time)
+    interpreter.start(0)
+    interpreter.on_completion(ok(events[0], 1), 5)
+    assert [event.time for event in events] == [0, 5, 5 + reaction_time]
+
+
 def test_time_is_monotonic():
     interpreter, history, commands = start_interpreter(gen.clients([WRITE, READ]), 1)
     commands = interpreter.on_completion(ok(commands[0].op, 5), 10)
