@@ -191,7 +191,9 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
             cells[Promise.RECOVERY] = EpisodeCell(Verdict.VALID, time_ns=time_ns)
     if replicas := _REPLICA_CELLS.get(outcome.replicas):
         cells[Promise.REPLICAS] = replicas
-    if failover := _make_failover_cell(outcome):
+    if outcome.failover is FailoverOutcome.UNSERVED and plan.short_waits.failover:
+        cells[Promise.FAILOVER] = _UNKNOWN
+    elif failover := _make_failover_cell(outcome):
         cells[Promise.FAILOVER] = failover
 
     is_applied = not (outcome.skipped_faults and plan.thresholds.all_faults_applied)
@@ -213,9 +215,11 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
 
 
 def _describe_short_wait(plan: Plan, outcome: EpisodeEnd) -> str:
-    """Return the remark for a visit that got less time to recover than the first, or ""."""
+    """Return the remark for a visit that got less time to serve than the first, or ""."""
     failure = outcome.expired_failure
     wait = failure and plan.short_waits.find_wait(failure)
+    if not wait and outcome.failover is FailoverOutcome.UNSERVED:
+        wait = plan.short_waits.failover
     return f"waited only {format_duration(wait)} for a known failure" if wait else ""
 
 
@@ -232,7 +236,12 @@ def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:
 
 
 def list_missing_failovers(plan: Plan, visits: Sequence[RecordedEpisode]) -> list[EpisodeFinding]:
-    """Return a finding for each visit in which the other nodes should have served, but did not."""
+    """Return a finding for each visit in which the other nodes should have served, but did not.
+
+    After an earlier cluster has missed one, the wait is too short to show another.
+    """
+    if plan.short_waits.failover:
+        return []
     return [
         EpisodeFinding(
             NO_FAILOVER,

@@ -33,7 +33,7 @@ from weaklink.nemesis.episodes.visits import (
     keep_visits,
     list_visits,
 )
-from weaklink.nemesis.recorded.episodes import EpisodeEnd, Load, ReplicaOutcome
+from weaklink.nemesis.recorded.episodes import EpisodeEnd, FailoverOutcome, Load, ReplicaOutcome
 
 # Later clusters need not repeat their visits, but one brief visit could not meet the thresholds.
 LATER_TIME_LIMIT = 3 * SECOND
@@ -135,7 +135,8 @@ def plan_next_run(
     outcome = last.outcome
     visits = list_visits(plan, system)
     shared_count = len(_list_shared_visits(visits))
-    has_failed = result.episode_table.findings or (outcome and outcome.leaves_damage)
+    is_unserved = outcome is not None and outcome.failover is FailoverOutcome.UNSERVED
+    has_failed = result.episode_table.findings or is_unserved or (outcome and outcome.leaves_damage)
     needs_fresh_cluster = result.episodes.is_complete and shared_count < len(visits)
     must_stop = has_failed and plan.stops_at_violation and not result.accepted_reason
     if must_stop or not (has_failed or needs_fresh_cluster):

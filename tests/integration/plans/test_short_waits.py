@@ -129,10 +129,14 @@ def test_missing_failover_ends_its_run_and_is_awaited_only_once(
 
     monkeypatch.setattr(StateMachineSimulator, "pause", record_pause)
     pause = {"episode": "pause", "fault": "pause", "targets": "n1", "duration": "200ms"}
-    nemesis = [pause, pause | {"episode": "again"}]
+    nemesis = [pause, pause | {"episode": "again"}, pause | {"episode": "last"}]
     result, runs = run_series(need_all_nodes, *nemesis, thresholds={})
     (finding,) = result.episode_table.findings
-    assert (finding.symptom, finding.episodes) == (NO_FAILOVER, ("pause", "again"))
+    assert (finding.symptom, finding.episodes) == (NO_FAILOVER, ("pause",))
+    for row in result.episode_table.rows[1:]:  # A failover may only have been slower than the wait.
+        assert row.cells[Promise.FAILOVER].symptoms == ()
+        assert row.remarks == ("waited only 2 s for a known failure",)
+    assert (len(runs), result.episode_table.unfinished) == (3, ())
     assert result.exit_code == EXIT_UNKNOWN
     healed = [run.last_visit.outcome.healed_at for run in runs]
     assert healed[0] > SERVICE_TIMEOUT and healed[1] < 10 * SECOND
