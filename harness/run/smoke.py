@@ -37,10 +37,11 @@ from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.clients.read_ops import is_read
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.generator.script import tell_driver
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, SMOKE_RESULT_F, TRACE_F, Op
 from weaklink.harness.history.values import value_key
-from weaklink.harness.interfaces.driver import DriverConfig, DriverResult
+from weaklink.harness.interfaces.driver import DriverConfig, DriverResult, ExtendTimeoutsCommand
 from weaklink.harness.interfaces.driver_kind import DriverMode
 from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.workload import Workload
@@ -56,8 +57,10 @@ from weaklink.harness.results.outcomes import COMPLETENESS_CHECK
 
 # A workload that chooses its operations at random runs until each has worked, within these limits.
 MAX_RANDOM_OPS = 200
-RANDOM_OPS_TIME_LIMIT = 10 * SECOND
+RANDOM_OPS_TIME_LIMIT = 30 * SECOND
 RANDOM_OPS_INTERVAL = 25 * MS
+# A full run would calibrate its timeout. This one still lets a few requests go unanswered.
+UNCALIBRATED_TIMEOUT = 5 * SECOND
 LOG_TAIL_LINES = 10
 
 
@@ -176,7 +179,11 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
         secrets.note_sent_values(op)
         events.append(op)
 
-    interpreter = Interpreter(_build_generator(built.workload, events), plan.concurrency, record)
+    generator = _build_generator(built.workload, events)
+    is_calibrated = plan.driver is DriverMode.LIVE and built.workload.smoke_generator is None
+    if is_calibrated and not plan.sets_system_option("timeout"):
+        generator = gen.concat(tell_driver(ExtendTimeoutsCommand(UNCALIBRATED_TIMEOUT)), generator)
+    interpreter = Interpreter(generator, plan.concurrency, record)
     with (
         ScratchDirectory() as directory,
         secrets.guard_output(),

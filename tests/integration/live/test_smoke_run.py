@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 
+import pytest
+
 from weaklink.harness.build.build import load_built_plan
 from weaklink.harness.run.smoke import make_smoke_plan, run_smoke
 
@@ -47,3 +49,13 @@ def test_smoke_run_shows_a_request_of_each_operation() -> None:
         "read": "> GET /1",
         "write": "> PUT /1",
     }
+
+
+@pytest.mark.live
+def test_smoke_run_waits_for_a_server_that_is_slower_than_the_default_timeout() -> None:
+    source = SERVER.replace("def do_PUT(self):", "def do_PUT(self):\n        time.sleep(1.2)")
+    command = [sys.executable, "-c", f"import time{source}", "{address}", "{client}"]
+    system = {"command": command, "client": {"http": REQUESTS}}
+    workload = {"name": "register", "keys": 1}
+    plan = {"system": system, "nodes": 1, "workload": workload, "driver": "live"}
+    assert run_smoke(make_smoke_plan(load_built_plan(plan))).exit_code == 0
