@@ -32,7 +32,6 @@ LINUX_VERSION = "7.3.11"
 # This changes with the version and with `_NEEDED_FILES`. The error of a mismatch has the new value.
 SOURCE_CHECKSUM = "d5fee513083afeb472c39e2847d2de215897b1f56c23d714744e3e4eed614d37"
 UPSTREAM_URL = f"https://cdn.kernel.org/pub/linux/kernel/v7.x/linux-{LINUX_VERSION}.tar.xz"
-DEBIAN_ARCHIVE = "https://deb.debian.org/debian/"  # Other distributions have no mirror of it.
 DEBIAN_PATH = f"pool/main/l/linux/linux_{LINUX_VERSION}.orig.tar.xz"
 
 _NEEDED_FILES = re.compile(
@@ -115,7 +114,7 @@ def list_sources() -> list[str]:
     """Return the URLs or paths to try, in order."""
     if source := os.environ.get(SOURCE_VARIABLE):
         return [source]
-    archives = dict.fromkeys([*_list_debian_mirrors(), DEBIAN_ARCHIVE])
+    archives = dict.fromkeys(_list_debian_mirrors())
     return [UPSTREAM_URL, *(archive + DEBIAN_PATH for archive in archives)]
 
 

@@ -177,16 +177,15 @@ def test_oversized_source_is_refused(
         fetch_source(tree)
 
 
-def test_debian_follows_upstream_everywhere(
+def test_debian_mirrors_of_the_machine_follow_upstream(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv(SOURCE_VARIABLE)
     monkeypatch.setenv("PATH", str(tmp_path))
-    debian = linux_source.DEBIAN_ARCHIVE + linux_source.DEBIAN_PATH
-    assert linux_source.list_sources() == [linux_source.UPSTREAM_URL, debian]
+    assert linux_source.list_sources() == [linux_source.UPSTREAM_URL]
 
     archives = "http://a.test/debian/ http://a.test/debian/ http://b.test/ubuntu/ file:/debian/"
     (tmp_path / "apt-get").write_text(f"#!/bin/sh\nprintf '%s\\n' {archives}")
     (tmp_path / "apt-get").chmod(0o755)
     mirror = f"http://a.test/debian/{linux_source.DEBIAN_PATH}"
-    assert linux_source.list_sources()[1:] == [mirror, debian]
+    assert linux_source.list_sources()[1:] == [mirror]
