@@ -604,12 +604,18 @@ def _explain_state(
             )
         return sentences
 
-    sentences = [f"Seen in {pluralize(runs, 'run')}, last on {format_day_and_time(stats.last)}."]
+    seen = f"Seen in {pluralize(runs, 'run')}, last on {format_day_and_time(stats.last)}."
+    return [seen, *_explain_absence(tracker, session, is_fixed=is_fixed)]
+
+
+def _explain_absence(tracker: _FailureTracker, session: RunTally, *, is_fixed: bool) -> list[str]:
+    """Return sentences on what it shows that a failure did not occur in the latest session."""
+    retried = session.retried.get(tracker.signature, [])
+    sentences = []
+    was_run = any(row.subject in tracker.fix.failed for row in session.counts)
     if tracker.state == NOT_RUN:
-        was_run = any(row.subject in tracker.fix.failed for row in session.counts)
         plans = "the plans that showed this failure"
         return [
-            *sentences,
             f"No run of {plans} passed." if was_run else f"None of {plans} was run unchanged.",
         ]
     failed = tracker.fix.failed.total()
@@ -629,6 +635,8 @@ def _explain_state(
         )
     if tracker.state == NOT_SEEN and (needed := tracker.fix.estimate_passes_needed()):
         sentences.append(f"About {pluralize(needed, 'more passing run')} would resolve it.")
+        if not was_run:
+            sentences.append("Only its plans as they were then count, and none of those was run.")
     return sentences
 
 

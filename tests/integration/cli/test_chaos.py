@@ -18,6 +18,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
 from weaklink.harness.build.build import load_plan
+from weaklink.harness.build.plan_builder import as_plan
 from weaklink.harness.cli.main import main
 from weaklink.harness.executors.execution import error_result, run_catching_errors
 from weaklink.harness.results.run_result import RunResult
@@ -69,16 +70,29 @@ def test_failure_is_saved_once_and_shrunk(capsys: Output) -> None:
     assert (Path("results") / example["plan"]).name == "shrunk.yaml"
 
 
-def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
+def test_fixed_failure_is_reported_as_resolved(
+    capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run_without_the_bug(runnable: Any, options: RunOptions) -> RunResult:
+        return run_catching_errors(replace(as_plan(runnable), nemesis=()), options)
+
+    assert main(["chaos", "split.yaml", "--max-time", "1s"]) == 1
+    monkeypatch.setattr("weaklink.harness.search.run_task.run_catching_errors", run_without_the_bug)
+    assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
+    out = capsys.readouterr().out
+    assert "\nnot seen: " in out and "The plan that showed this failure passes now." in out
+    assert "none of those was run" not in out
+    assert main(["chaos", "split.yaml", "--max-time", "20s"]) == 0
+    assert "\nresolved: " in capsys.readouterr().out
+
+
+def test_passes_of_an_edited_plan_are_said_not_to_count(capsys: Output) -> None:
     assert main(["chaos", "split.yaml", "--max-time", "1s"]) == 1
     (failure,) = load_known_failures().values()
     for path in (Path("split.yaml"), Path("results") / failure["examples"][0]["plan"]):
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
-    assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
-    out = capsys.readouterr().out
-    assert "\nnot seen: " in out and "The plan that showed this failure passes now." in out
-    assert main(["chaos", "split.yaml", "--max-time", "20s"]) == 0
-    assert "\nresolved: " in capsys.readouterr().out
+    assert main(["chaos", "split.yaml", "--max-time", "2s"]) == 0
+    assert "none of those was run" in capsys.readouterr().out
 
 
 def test_plan_that_the_user_has_shrunk_replaces_the_example() -> None:
