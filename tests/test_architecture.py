@@ -461,6 +461,7 @@ EXTERNAL_PHRASES = {
     ("harness/base/crash_log_parser.py", "Fatal Python error"),
     ("harness/base/error_reports.py", "Caused by"),  # Java.
     ("harness/base/error_reports.py", "Exception in thread"),
+    ("harness/plan/migration/acceptances.py", "in episode"),  # The files of format 2.
     ("harness/results/error_findings.py", "runtime error"),  # Go.
     ("apps/compose/containers/project.py", "already exists"),  # containerd.
     ("systems/databases/sql/session.py", "is not available"),  # PostgreSQL, about an extension.
