@@ -184,10 +184,6 @@ class ExternalDisks:
             output=last_lines,
         )
 
-    async def sync_data(self, member: ClusterMember, prefix: Sequence[str]) -> None:
-        """Sync all files of a node that is down. `prefix` is the result of `mount`."""
-        await self.sync_mount(member)
-
     async def sync_mount(self, member: ClusterMember) -> None:
         """Sync all files and directories of a node that is down, if `mount` has prepared it."""
         if member.name in self._members:
@@ -333,7 +329,8 @@ class ExternalDisks:
         )
         if evidence and self.backend and self.backend != DiskBackend.FUSE:
             # These track only the node's own syncs, so a power failure would undo the damage.
-            await self.sync_data(member, await self.mount(member))
+            await self.mount(member)
+            await self.sync_mount(member)
         return evidence
 
     async def has_rejected_write(self, member: ClusterMember) -> bool:

@@ -250,7 +250,7 @@ class ExternalLauncher:
         wrote_data = not await self._is_data_empty(member)
         self.setup_wrote_data[member.name] = wrote_data
         if wrote_data:  # In production, the installation is long past when the power fails.
-            await self._disks.sync_data(member, prefix)
+            await self._disks.sync_mount(member)
 
     def _get_layout(self, member: ClusterMember) -> NodeLayout:
         """Return a node's own address, the addresses of its peers, and its directory."""
