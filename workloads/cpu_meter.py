@@ -1,4 +1,4 @@
-"""Tell whether the nodes of a live run had enough CPU time to be judged by their answers."""
+"""Tell whether a lack of CPU time may explain why the nodes of a live run did not answer."""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ class Baseline:
         if failure is None and sequence.create_key:
             failure = yield from self._measure_key(sequence.create_key())
             if failure and failure.error == TIMEOUT and (yield from self._hangs(first_key)):
-                failure = None  # The requests were right, so the service check will judge this.
+                failure = None  # The requests were right, so the service check reports the hang.
             elif failure:
                 failure = replace(failure, is_new_key=True)
         self._report.baseline_failure = failure

@@ -132,7 +132,7 @@ class ServiceFailure(Struct, frozen=True, omit_defaults=True):
         serves_new_clients: Whether the round then succeeded with new clients.
         serves_other_keys: Whether it succeeded with another key, but through no node with this one.
         extended_timeout: The longer timeout of a last request that also got no answer, or 0.
-        starved_nodes: The nodes that got too little CPU time to be judged.
+        starved_nodes: The nodes that got too little CPU time to be blamed for the failure.
     """
 
     symptom: ServiceSymptom

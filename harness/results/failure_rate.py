@@ -110,7 +110,7 @@ def count_earlier_runs(run_dir: Path) -> FailureRate:
     for campaign in campaigns:
         if run.directory in campaign.directories:
             failed = 1
-            if origin.purpose is Purpose.SAMPLE:  # Any other run has a plan of its own.
+            if origin.purpose is Purpose.SAMPLE:  # Any other run has a separate plan.
                 subject = (origin.key, origin.purpose)
                 failed = count_failures(campaign.counts, run.signature)[subject] or 1
             rows = [row for row in campaign.counts if row.configuration == configuration]

@@ -489,7 +489,7 @@ class Campaign(Generic[R]):
         runs = [outcome, *sorted(others, key=lambda run: bool(run.accepted_reason))]
         self._stats.started = min(self._stats.started, _get_start_time(outcome))  # Clocks differ.
         self._stats.add_test(runs, task.scope.key if task.scope else "")
-        # A standard test has a gap of its own.
+        # An unfinished standard test is reported by a separate gap.
         must_finish = task.needs_all_episodes and task.origin.purpose is not Purpose.STANDARD
         if must_finish and outcome.accepted_reason and not self._skipped_episodes.get(task.scope):
             self._skipped_episodes[task.scope] = find_skipped_episodes(task.plan, outcome)

@@ -2,7 +2,7 @@
 
 They knew a plan only by a *configuration*: its name, its driver, and the options in the command
 that reproduces it. That becomes the key, without a digest. Such runs thus still show a fix of each
-other's failures, but nobody can tell whether a later run has tested the same thing.
+other's failures, but Weaklink cannot tell whether a later run has tested the same thing.
 """
 
 from __future__ import annotations

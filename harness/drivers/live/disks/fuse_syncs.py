@@ -77,7 +77,7 @@ class FuseSyncs:
         return EXECUTE
 
     def _announce_to_file(self, call: InterceptedCall, command: int) -> bool:
-        """Return whether the file system was told. If not, it delays the sync itself."""
+        """Return whether the file system received the notice. If not, it delays the sync."""
         try:
             if not disk_calls.list_accesses(call, self._device):
                 return False

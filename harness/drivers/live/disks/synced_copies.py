@@ -1,7 +1,7 @@
 """The copies with which the backend `syscalls` remembers what a node has synced.
 
 They are in one directory, and are named by the inode numbers of their files, so that they follow
-renames and links. Without that directory, all files count as synced. Beside a copy, there may be:
+renames and links. Without that directory, all files count as synced. Next to a copy, there may be:
 
 - `N.seen`: the tracker has seen the node change the file. Otherwise, something else has.
 - `N.whole`: the file counts as synced as it is. The tracker sees a synchronous write only before it

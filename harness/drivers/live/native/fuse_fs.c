@@ -337,7 +337,10 @@ static int open_as_owner(const char *path) {
 }
 
 /* Copy changes to the synced directory. No real fsync is needed, because the machine itself does
- * not lose power. The syncs from `older` on began earlier, and must not undo this. */
+ * not lose power.
+ *
+ * `older` lists the unfinished syncs that began before this one. Their copies of the file are
+ * dropped, because they would later overwrite the newer data that is stored here. */
 static int write_back(const char *path, int source_fd, const struct changes *changes,
                       struct begun_sync *older) {
     DECLARE_PATH(synced_dir, path, synced_path);
