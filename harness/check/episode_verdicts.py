@@ -348,6 +348,7 @@ def _describe_violation(
         str(FailureSignature.from_finding(check, Verdict.INVALID, finding)),
         tuple(map(strip_control_chars, details[-MAX_DETAIL_LINES:])),
         finding.remedy or _question_declarations(plan, symptom),
+        visit_number=visit.header.number if visit else 0,
     )
 
 

@@ -110,6 +110,7 @@ class EpisodeFinding(Struct, frozen=True):
         graph: The path of its graph in the run's directory, or "".
         command: The command that repeats it.
         logged_errors: What the nodes logged before any of its occurrences.
+        visit_number: The number of `visit` in its run, or 0 if that is not known.
     """
 
     symptom: Symptom
@@ -126,6 +127,7 @@ class EpisodeFinding(Struct, frozen=True):
     graph: str = ""
     command: str = ""
     logged_errors: tuple[LoggedError, ...] = ()
+    visit_number: int = 0
 
     def is_repeated_by(self, later: EpisodeFinding) -> bool:
         """Return whether a later finding is another occurrence of this one.

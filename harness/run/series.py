@@ -70,6 +70,28 @@ def select_episodes(built: BuiltPlan, names: Collection[str]) -> BuiltPlan:
     return build_plan(replace(selected, excluded_episodes={}, unavailable_episodes=weakened))
 
 
+def plan_failing_episode(plan: Plan, system: System, finding: EpisodeFinding) -> Plan:
+    """Return a plan that repeats only the visit which showed a finding, until its time limit.
+
+    `plan` is that of the finding's run. If the visit is not known, all those of its episode are
+    kept. The waits have their full length again, because the new plan may pass.
+    """
+    visits = list_visits(plan, system)
+    if finding.visit_number:
+        kept = [visits[(finding.visit_number - 1) % len(visits)]]
+    else:
+        kept = [visit for visit in visits if visit.name == finding.episodes[0]] or visits
+    names = {visit.name for visit in kept}
+    weakened = {name: reason for name, reason in plan.unavailable_episodes.items() if name in names}
+    return replace(
+        keep_visits(plan, system, kept),
+        excluded_episodes={},
+        unavailable_episodes=weakened,
+        short_waits=ShortWaits(),
+        episode_deadline=None,
+    )
+
+
 def spread_episodes(plan: Plan, system: System, cluster_count: int) -> list[Plan]:
     """Divide the episodes among at most this many plans, with about equal numbers of visits."""
     visit_names = [visit.name for visit in list_visits(plan, system)]
