@@ -95,7 +95,9 @@ def build_lock_workload(options: MutexOptions, *, nodes: Sequence[NodeId], rng: 
     settings = MutexSettings(WORK_TIME if options.hold_time is UNSET else options.hold_time)
     checker = MutexChecker(lease, session_bound=is_session_bound, fencing=options.fencing)
     scheduler = HoldScheduler(source, len(nodes), lease, varies_holds=varies_holds)
-    sequence = source.make_service_sequence(0 if is_session_bound else lease)
+    sequence = source.make_service_sequence(
+        0 if is_session_bound else lease, has_sessions=is_session_bound
+    )
     wind_down = gen.phases(scheduler.next_abandon, sequence.wind_down)
     return Workload(
         name="lock",

@@ -55,6 +55,9 @@ MORE_REQUESTS_REMEDY = (
     "`duration: 1s` on the fault and `time_limit: 60s` in the plan. If an operation is rare, "
     "increase its `weight` or the plan's `rate`."
 )
+_QUEUED_ACQUIRES_REMEDY = (
+    "Use an `acquire` that answers at once if the lock is taken, or raise the system's `timeout`."
+)
 _SMOKE_REMEDY = "Run the plan with `--smoke` to see each request and its response."
 
 
@@ -185,6 +188,8 @@ class RecoveryVerdict:
 
     def _find_doubt(self, failure: ServiceFailure, request: LedgerEntry) -> tuple[str, str] | None:
         """Return why a failure may not be the system's fault, and the remedy."""
+        if failure.detail and self._report.lease:
+            return failure.detail, _QUEUED_ACQUIRES_REMEDY
         if failure.detail:
             return failure.detail, "If the lock expires, set the workload's `lease`."
         if self._stopped_nodes:

@@ -33,7 +33,7 @@ from weaklink.harness.clients.composite_ops import (
     RecipeSleep,
     SubOp,
 )
-from weaklink.harness.clients.served import classify_outcome
+from weaklink.harness.clients.served import Outcome, classify_outcome
 from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, fail, info, invoke, ok
@@ -403,6 +403,7 @@ class LockOpGenerator:
         self._remaining_ops: dict[Any, list[str]] = {}
         self._key_by_process: dict[Any, Any] = {}  # The lock that each process holds or awaits.
         self._maybe_held: set[Any] = set()  # The locks that may have been left behind.
+        self._was_busy = False  # Whether the system has rejected an acquire, and so queues none.
         self.acquired_count = 0
 
     def __call__(self, ctx: gen.Context) -> Op | None:
@@ -462,6 +463,8 @@ class LockOpGenerator:
     def _track_abandoned_locks(self, event: Op) -> None:
         if event.type == INFO or (event.f == self.release_f and classify_outcome(event).is_failure):
             self._maybe_held.add(event.key)
+        elif event.f == self.acquire_f and classify_outcome(event) is Outcome.REJECTED:
+            self._was_busy = True
 
     def abandon_cycle(self, process: Any) -> None:
         """Cancel the remaining steps of the critical section of the client `process`.
@@ -486,7 +489,7 @@ class LockOpGenerator:
         return None
 
     def make_service_sequence(
-        self, lease: Nanos | None, *, has_holder_faults: bool = False
+        self, lease: Nanos | None, *, has_holder_faults: bool = False, has_sessions: bool = True
     ) -> ServiceSequence:
         """Return the sequence that acquires a lock, works under it, and releases it.
 
@@ -495,6 +498,8 @@ class LockOpGenerator:
                 lock is not known to expire.
             has_holder_faults: Whether holders pause or crash at random while they work. That work
                 has no known answer, and is left out.
+            has_sessions: Whether a vanished client also stops waiting for the lock. Otherwise a
+                server that queues acquires may grant each abandoned one a whole lease, in turn.
         """
         critical_ops = () if has_holder_faults else dict.fromkeys(self._critical_ops)
 
@@ -502,6 +507,8 @@ class LockOpGenerator:
             doubt = ""
             if lease is None and key in self._maybe_held:
                 doubt = "a client whose request failed may hold the lock forever"
+            elif key in self._maybe_held and not (has_sessions or self._was_busy):
+                doubt = "each acquire that timed out may still get the lock for a whole lease"
             acquire = yield ServiceStep(invoke(self.acquire_f, key=key), may_be_rejected=doubt)
             holder = acquire.invoke.process
             release = invoke(self.release_f, key=key)

@@ -11,6 +11,7 @@ from tests.support.fakes.queueing_server import QueueingServer, make_plan, run_a
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.history.op import Op, fail, ok
 
 
 def judge(server: QueueingServer, **keys: Any) -> tuple[str, list[str]]:
@@ -120,3 +121,23 @@ def test_system_that_serves_now_and_then_fails_unless_its_nodes_were_delayed(
     server = FlappingServer(cpu_shares=cpu_shares)
     server.budget = 12
     assert judge(server)[1] == [code]
+
+
+@pytest.mark.parametrize(
+    ("says_busy", "result"),
+    [(True, ("invalid", ["service-stopped"])), (False, ("unknown", ["recovery-not-observed"]))],
+)
+def test_lock_that_stops_answering_fails_unless_it_may_queue_abandoned_acquires(
+    says_busy: bool, result: tuple[str, list[str]]
+) -> None:
+    class LockServer(QueueingServer):
+        def accept(self, op: Op, now: int, *, is_paused: bool) -> tuple[float, Op]:
+            if now > 2 * SECOND:
+                return float("inf"), op
+            is_busy = says_busy and op.f == "acquire" and now > SECOND
+            return now + MS, fail(op, "busy") if is_busy else ok(op)
+
+    client = {"http": {"acquire": {"post": "/lock"}, "release": {"post": "/unlock"}}}
+    system = {"command": ["true", "{client}"], "client": client}
+    workload = {"name": "lock", "lease": "4s"}
+    assert judge(LockServer(), system=system, workload=workload, time_limit="3s") == result
