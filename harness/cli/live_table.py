@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 
 from weaklink.checker.interface import Verdict
-from weaklink.checker.proof.symptoms import Symptom
+from weaklink.checker.proof.symptoms import LOST_WRITES, Symptom
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.report.text.episode_table import (
@@ -96,8 +96,7 @@ class LiveTable:
             return
         self._printed_symptoms.add(finding.symptom)
         place = sanitize_line(finding.visit or "before the first episode")
-        # Until the visit has ended, no check can tell a stale read from a lost write.
-        text = describe_finding(finding) if finding.check else describe_observation(finding)
+        text = describe_finding(finding) if finding.check else _describe_alarm(finding)
         self._print(f"  > {place}: {text}", _ROW_COLORS[finding.verdict])
 
     def _print_row(self, row: EpisodeRow, remark: str) -> None:
@@ -109,6 +108,12 @@ class LiveTable:
         # The run must still be saved if the output is closed. Its summary reports the error.
         with self._make_room(), suppress(OSError):
             echo(text, color=color)
+
+
+def _describe_alarm(finding: EpisodeFinding) -> str:
+    """Return what has happened so far. Only the end of the run tells a lost from a late write."""
+    observation = describe_observation(finding)
+    return f"so far, {observation}" if finding.symptom == LOST_WRITES else observation
 
 
 def _list_verdicts(row: EpisodeRow) -> set[tuple[str, Verdict, frozenset[str]]]:
