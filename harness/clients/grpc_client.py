@@ -10,6 +10,7 @@ imported when the first call is made.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -164,6 +165,7 @@ class GrpcClientFactory:
         }
         self.headers = headers
         self.resolve_node = resolve_node
+        self.request_ids = count(1)
         self.declarations = declarations
         self._load_schema = load_schema
 
@@ -176,7 +178,7 @@ class GrpcTemplateClient(TemplateClient[GrpcRequest, Reply]):
     """A client that sends templated gRPC calls to one node."""
 
     def __init__(self, factory: GrpcClientFactory, node: NodeAddress, schema: GrpcSchema) -> None:
-        super().__init__(factory.requests, factory.declarations)
+        super().__init__(factory.requests, factory.declarations, factory.request_ids)
         self._factory = factory
         self._node = node
         self._schema = schema

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from itertools import count
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -115,6 +116,7 @@ class HttpClientFactory:
         self.headers = headers or {}
         self.follow_redirects = follow_redirects
         self.resolve_node = resolve_node
+        self.request_ids = count(1)
 
     async def open(self, node: NodeAddress) -> ExternalClient:
         """Return a client that has a separate connection to `node`."""
@@ -131,7 +133,7 @@ class HttpTemplateClient(TemplateClient[ClientRequest, HttpReply]):
     """A client that sends templated HTTP requests to one node."""
 
     def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
-        super().__init__(factory.requests, factory.declarations)
+        super().__init__(factory.requests, factory.declarations, factory.request_ids)
         self._factory = factory
         self._node = node
         self._http = NodeHttpConnection(node, headers=factory.headers)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
@@ -34,6 +34,8 @@ from weaklink.harness.clients.response import (
 from weaklink.harness.history.op import Op, ok
 from weaklink.harness.interfaces.node_address import NodeAddress
 
+# For servers that recognize a repeated request. Both start at 1, because 0 often means "none".
+IDENTITY_PLACEHOLDERS = ("client_id", "request_id")
 _ERROR_STATUSES = range(400, 600)
 
 
@@ -55,12 +57,17 @@ class TemplateClient(ABC, Generic[RequestT, ReplyT]):
     Args:
         requests: The requests of each operation, in order.
         declarations: What the responses to all requests mean.
+        request_ids: The increasing numbers of operations, which all clients of a system share.
     """
 
     def __init__(
-        self, requests: Mapping[str, Sequence[RequestT]], declarations: OutcomeDeclarations
+        self,
+        requests: Mapping[str, Sequence[RequestT]],
+        declarations: OutcomeDeclarations,
+        request_ids: Iterator[int],
     ) -> None:
         self._requests = requests
+        self._request_ids = request_ids
         self._declarations = declarations
         self._receipt: dict[str, Any] = {}
 
@@ -88,7 +95,8 @@ class TemplateClient(ABC, Generic[RequestT, ReplyT]):
 
     async def invoke(self, op: Op) -> Op:
         """Send the operation's requests in order, without retries. The last gives the result."""
-        placeholders = op_placeholders(op)
+        identity = {"client_id": int(op.process) + 1, "request_id": next(self._request_ids)}
+        placeholders = identity | op_placeholders(op)
         if op.f in SETTLE_OPERATIONS:
             placeholders |= self._receipt
         requests = self._requests[op.f]

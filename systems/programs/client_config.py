@@ -35,6 +35,7 @@ from weaklink.harness.clients.requests import (
     TemplateRequest,
     check_one_of,
 )
+from weaklink.harness.clients.template_client import IDENTITY_PLACEHOLDERS
 from weaklink.harness.clients.text_protocol import (
     TextClientFactory,
     TextRequest,
@@ -113,7 +114,7 @@ class ClientOptions(OutcomeDeclarations):
         placeholders that `headers` may use.
         """
         for f, http in (self.http or {}).items():
-            names = [*example_placeholders(f), *self._list_receipt_names(f)]
+            names = [*example_placeholders(f), *IDENTITY_PLACEHOLDERS, *self._list_receipt_names(f)]
             yield from check_http_requests(("http", f), http, names)
             path, last = pair_with_paths(("http", f), http)[-1]
             yield from _check_last_request(path, last, f)
@@ -122,7 +123,7 @@ class ClientOptions(OutcomeDeclarations):
                     message = "applies only to the last request of `elements`"
                     yield from request.reject_keys(("next_page",), message, path)
         for f, calls in (self.grpc or {}).items():
-            names = [*example_placeholders(f), *self._list_receipt_names(f)]
+            names = [*example_placeholders(f), *IDENTITY_PLACEHOLDERS, *self._list_receipt_names(f)]
             yield from check_grpc_requests(("grpc", f), calls, f, names)
             yield from _check_last_request(*pair_with_paths(("grpc", f), calls)[-1], f)
         for f, command in (self.redis or {}).items():

@@ -150,6 +150,15 @@ def test_ack_uses_the_receipt_that_receive_captured(status: int, outcome: str) -
     assert completion.type == outcome
 
 
+def test_each_operation_has_a_new_request_id_that_its_requests_share() -> None:
+    put = {"put": "/", "json": {"client": "{client_id}", "seq": "{request_id}"}}
+    cluster = FakeHttpCluster({"n1 PUT /": (200, "", None)})
+    cluster.run_op({"http": {"write": [put, put]}}, invoke("write", process=6), after=WRITE)
+    first = 'n1 PUT / {"client":1,"seq":1}'
+    second = 'n1 PUT / {"client":7,"seq":2}'
+    assert cluster.requests == [first, first, second, second]
+
+
 def test_request_can_use_value_captured_from_earlier_response() -> None:
     read = {"get": "/{key}", "capture": {"version": "meta.v"}, "not_found_on": 404}
     write = {"put": "/{key}?v={version}", "json": {"v{key}": "{value}"}, "fail_on": 409}
