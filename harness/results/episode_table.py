@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from weaklink.checker.interface import Verdict, worst_verdict
 from weaklink.checker.proof.symptoms import Promise, Symptom
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.results.logged_errors import LoggedError, merge_logged_errors
+from weaklink.harness.results.logged_errors import LoggedError
 from weaklink.nemesis.recorded.episodes import Load
 
 
@@ -109,7 +109,7 @@ class EpisodeFinding(Struct, frozen=True):
         run: The name of the run's directory. The runs of a test are in one directory.
         graph: The path of its graph in the run's directory, or "".
         command: The command that repeats it.
-        logged_errors: What the nodes logged before any of its occurrences.
+        logged_errors: What the nodes logged before it.
         visit_number: The number of `visit` in its run, or 0 if that is not known.
     """
 
@@ -200,8 +200,7 @@ def merge_findings(findings: Iterable[EpisodeFinding]) -> tuple[EpisodeFinding, 
         for index, earlier in enumerate(distinct):
             if earlier.is_repeated_by(finding):
                 episodes = _join_distinct(earlier.episodes, finding.episodes)
-                errors = merge_logged_errors((*earlier.logged_errors, *finding.logged_errors))
-                distinct[index] = replace(earlier, episodes=episodes, logged_errors=errors)
+                distinct[index] = replace(earlier, episodes=episodes)
                 break
         else:
             distinct.append(finding)

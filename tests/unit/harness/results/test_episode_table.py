@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
 from weaklink.checker.proof.symptoms import LOST_WRITES, STALE_READ, Promise, Symptom
@@ -16,6 +17,7 @@ from weaklink.harness.results.episode_table import (
     merge_findings,
     merge_rows,
 )
+from weaklink.harness.results.logged_errors import LoggedError
 
 OK = EpisodeCell(Verdict.VALID)
 STALE = EpisodeCell(Verdict.INVALID, ("stale read",))
@@ -58,6 +60,18 @@ def test_only_losses_are_told_apart_by_their_faults(
     findings = merge_findings(make_finding(symptom, each) for each in disturbances)
     assert len(findings) == count
     assert {name for each in findings for name in each.episodes} == set(disturbances)
+
+
+def test_finding_keeps_only_the_errors_that_preceded_its_first_occurrence() -> None:
+    first, later = (
+        replace(
+            make_finding(STALE_READ, Disturbance.CRASH),
+            logged_errors=(LoggedError(headline, 1, ("n1",), 0, "n1/node.log:1"),),
+        )
+        for headline in ("KeyError", "OSError")
+    )
+    (merged,) = merge_findings([first, later])
+    assert merged.logged_errors == first.logged_errors
 
 
 def test_table_with_a_new_finding_beside_a_known_one_does_not_only_repeat() -> None:
