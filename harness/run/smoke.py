@@ -35,6 +35,7 @@ from weaklink.harness.build.libraries import prepare_dependencies
 from weaklink.harness.build.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.check.check_suite import CheckSuite
 from weaklink.harness.clients.read_ops import is_read
+from weaklink.harness.clients.served import classify_outcome
 from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.generator.script import tell_driver
@@ -257,7 +258,9 @@ def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
         worked = {
             op.f for op in completions if _rank_completion(op) is _CompletionRank.OK_WITH_VALUE
         }
-        return len(completions) >= MAX_RANDOM_OPS or names <= worked
+        # A cluster may refuse requests until it has elected a leader.
+        answered = [op for op in completions if not classify_outcome(op).is_failure]
+        return len(answered) >= MAX_RANDOM_OPS or names <= worked
 
     main = gen.stoppable(has_seen_enough, gen.delay(RANDOM_OPS_INTERVAL, workload.generator))
     stages = [

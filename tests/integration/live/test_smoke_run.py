@@ -59,3 +59,16 @@ def test_smoke_run_waits_for_a_server_that_is_slower_than_the_default_timeout() 
     workload = {"name": "register", "keys": 1}
     plan = {"system": system, "nodes": 1, "workload": workload, "driver": "live"}
     assert run_smoke(make_smoke_plan(load_built_plan(plan))).exit_code == 0
+
+
+@pytest.mark.live
+def test_smoke_run_outlasts_more_refusals_than_it_sends_to_a_working_server(monkeypatch) -> None:
+    monkeypatch.setattr("weaklink.harness.run.smoke.MAX_RANDOM_OPS", 20)
+    refusal = "def do_GET(self):\n        if next(requests) < 30: return self.send_error(503)"
+    source = SERVER.replace("def do_GET(self):", refusal)
+    source = f"import itertools; requests = itertools.count(){source}"
+    command = [sys.executable, "-c", source, "{address}", "{client}"]
+    system = {"command": command, "client": {"http": REQUESTS}}
+    workload = {"name": "register", "keys": 1}
+    plan = {"system": system, "nodes": 1, "workload": workload, "driver": "live"}
+    assert run_smoke(make_smoke_plan(load_built_plan(plan))).exit_code == 0
