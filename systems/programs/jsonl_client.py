@@ -34,6 +34,7 @@ from weaklink.harness.drivers.live.processes.child_env import (
 from weaklink.harness.history.op import Op, ok
 from weaklink.harness.interfaces.external_system import ExternalClient
 from weaklink.harness.interfaces.node_address import NodeAddress
+from weaklink.systems.programs.client_errors import ErrorOutput
 from weaklink.systems.programs.placeholders import render_argv
 
 MAX_LINE_BYTES = 1 << 26  # The maximum size of a response.
@@ -99,12 +100,15 @@ class JsonlProcessClient:
         """Start the process if necessary, and wait until it reads its standard input."""
         if self._process is None:
             if self._start_task is None:
-                self._start_task = asyncio.create_task(_start_client_process(self._command))
+                self._start_task = self._start_process()
             try:
                 self._process = await asyncio.shield(self._start_task)
             finally:
                 if self._start_task.done():
                     self._start_task = None
+
+    def _start_process(self) -> asyncio.Task[_ClientProcess]:
+        return asyncio.create_task(_start_client_process(self._command, self._node.name))
 
     async def invoke(self, op: Op) -> Op:
         """Send an operation to the process, and wait for its result."""
@@ -164,7 +168,7 @@ class JsonlProcessClient:
         process = self._process
         self._process = None
         self._unanswered_ops = 0
-        self._start_task = asyncio.create_task(_start_client_process(self._command))
+        self._start_task = self._start_process()
         if process is not None:
             await process.kill()
 
@@ -180,11 +184,14 @@ class JsonlProcessClient:
 
 
 class _ClientProcess:
-    """A process, and the pipe to its standard input."""
+    """A process, with the pipes to its standard input and from its standard error."""
 
-    def __init__(self, process: StartedCommand, stdin: asyncio.WriteTransport) -> None:
+    def __init__(
+        self, process: StartedCommand, stdin: asyncio.WriteTransport, errors: ErrorOutput
+    ) -> None:
         self._process = process
         self._stdin = stdin
+        self._errors = errors
 
     def write_request(self, request: dict[str, Any]) -> None:
         trace_request(request)
@@ -195,11 +202,13 @@ class _ClientProcess:
         assert self._process.stdout is not None
         line = await self._process.stdout.readline()
         if not line:
-            raise EOFError("the client process exited")
+            last_lines = " | ".join(await self._errors.read_last_lines())
+            raise EOFError(": ".join(filter(None, ("the client process exited", last_lines))))
         trace_response(line.decode(errors="replace").rstrip())
         return line
 
     async def kill(self) -> None:
+        self._errors.close()
         if not self._stdin.is_closing():
             self._stdin.abort()
         if self._process.returncode is None:
@@ -208,7 +217,7 @@ class _ClientProcess:
         await self._process.wait()
 
 
-async def _start_client_process(command: list[str]) -> _ClientProcess:
+async def _start_client_process(command: list[str], node: str) -> _ClientProcess:
     """Start a client process, and wait until it reads its standard input.
 
     Waiting keeps the startup time out of the first operation's latency. To detect the first read,
@@ -219,19 +228,25 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
     """
     read_fd, write_fd = os.pipe()
     process = None
+    errors = None
     try:
         os.write(write_fd, b" ")
         pipe = asyncio.subprocess.PIPE
         log_command("local", command)
-        process = await start_command(command, stdin=read_fd, stdout=pipe, limit=MAX_LINE_BYTES)
+        process = await start_command(
+            command, stdin=read_fd, stdout=pipe, stderr=pipe, limit=MAX_LINE_BYTES
+        )
+        assert process.stderr is not None
+        errors = ErrorOutput(process.stderr, node)
         async with asyncio.timeout(STARTUP_TIMEOUT_S):
             while _count_unread_bytes(read_fd):
                 if process.returncode is not None:
                     problem = (
                         f"exited with code {process.returncode} before reading its standard input"
                     )
+                    lines = [f"the client {command[0]} {problem}", *await errors.read_last_lines()]
                     raise InfrastructureError(
-                        f"the client {command[0]} {problem}",
+                        "\n  ".join(lines),
                         code=ErrorCode.CLIENT_START_FAILED,
                         program=command[0],
                     )
@@ -241,8 +256,10 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
         write_fd = -1
         loop = asyncio.get_running_loop()
         stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, file)
-        return _ClientProcess(process, stdin)
+        return _ClientProcess(process, stdin, errors)
     except BaseException as error:
+        if errors is not None:
+            errors.close()
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()

@@ -386,6 +386,35 @@ def test_subprocess_client_startup_failure_reports_exit_code(code: str, message:
         asyncio.run(subprocess_client_factory(code).open(NODE_ADDRESS))
 
 
+def test_client_that_cannot_start_shows_its_error() -> None:
+    with pytest.raises(InfrastructureError, match="No module named 'absent'"):
+        asyncio.run(subprocess_client_factory("import absent").open(NODE_ADDRESS))
+
+
+def test_standard_error_of_a_client_shows_only_in_the_log_and_when_it_exits(capfd, caplog) -> None:
+    code = (
+        "import json, sys\n"
+        "op = json.loads(input())\n"
+        "print('retrying\\n' + ('x' * 500 + '\\n') * 200, file=sys.stderr)\n"  # Fills a pipe.
+        "print(json.dumps({'id': op['id'], 'type': 'ok', 'value': 5}), flush=True)\n"
+        "input()\n"
+        "sys.exit('no leader')"
+    )
+
+    async def main() -> list[Any]:
+        client = await subprocess_client_factory(code).open(NODE_ADDRESS)
+        ops = [await client.invoke(invoke("read", process=0, key=3)) for _ in range(2)]
+        await client.close()
+        return ops
+
+    with caplog.at_level("DEBUG", "weaklink.client"):
+        served, lost = asyncio.run(main())
+    assert served.value == 5
+    assert lost.error[1].endswith("no leader")
+    assert "n1: retrying" in caplog.messages
+    assert capfd.readouterr().err == ""
+
+
 def test_malformed_client_output_fails_only_one_operation() -> None:
     code = (
         "import json, sys\n"
