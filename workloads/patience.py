@@ -1,6 +1,6 @@
 """Tell a system that is slow from one that is dead, by waiting longer than its clients would.
 
-The service check uses this for its last attempt. The rules are in docs/verdicts.md.
+The service check uses this for its last attempt. The rules are in docs/recovery.md.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Measure how a healthy system serves the rounds of the service check, before the first fault.
 
 A system may serve an operation only at its leader. The baseline tells such refusals from the errors
-that a fault leaves behind. The rules are in docs/verdicts.md.
+that a fault leaves behind. The rules are in docs/recovery.md.
 """
 
 from __future__ import annotations

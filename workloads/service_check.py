@@ -3,7 +3,7 @@
 A random workload has no known answers: under contention, a rejected lock or an empty queue may be
 right or wrong. This check sends one request at a time to an otherwise idle system, so each must
 succeed. It only records what happened; `checker/run/recovery.py` gives the verdict. The rules are
-in docs/verdicts.md.
+in docs/recovery.md.
 """
 
 from __future__ import annotations

@@ -240,7 +240,7 @@ class FindingCode(BaseFindingCode):
     OUTAGE_TOO_LONG = Rule(
         "outage-too-long",
         identifying_fields=("operation", "phase"),
-        meaning="An [outage](../verdicts.md#outages) lasted longer than the plan's `max_outage`.",
+        meaning="An [outage](../recovery.md#outages) lasted longer than the plan's `max_outage`.",
     )
     LIMIT_NOT_MEASURED = Rule(
         "limit-not-measured",
@@ -281,7 +281,7 @@ class FindingCode(BaseFindingCode):
         "write-without-effect",
         identifying_fields=("after_faults",),
         meaning=(
-            "In [the service check](../verdicts.md#recovery), a write was acknowledged, but no "
+            "In [the service check](../recovery.md), a write was acknowledged, but no "
             "read ever reflected it."
         ),
         label="ignored write",
@@ -310,7 +310,7 @@ class FindingCode(BaseFindingCode):
         "recovery-not-observed",
         meaning=(
             "Requests were still failing at the end of the run, but [that does not prove a "
-            "violation](../verdicts.md#time-limits)."
+            "violation](../recovery.md#time-limits)."
         ),
     )
     OUTAGE_AFTER_CORRUPTION = Rule(

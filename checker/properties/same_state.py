@@ -1,6 +1,6 @@
 """Check the comparisons of dumps that the workload `same-state` has recorded.
 
-docs/fuzzing.md has the rules. A history has only the entries that differ, because all
+docs/same-state.md has the rules. A history has only the entries that differ, because all
 dumps together would be far larger than its operations.
 """
 

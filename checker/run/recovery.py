@@ -1,6 +1,6 @@
 """Give the verdict on recovery, from the report of the service check and from the ledger.
 
-The rules are in docs/verdicts.md.
+The rules are in docs/recovery.md.
 """
 
 from __future__ import annotations

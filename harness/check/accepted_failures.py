@@ -1,6 +1,6 @@
 """Apply the failures that a user has accepted to the checks of one run.
 
-docs/nightly.md has the rules. They are applied before the run gets its signature, so that a
+docs/acceptances.md has the rules. They are applied before the run gets its signature, so that a
 new failure next to an accepted one is saved, reported and shrunk like any other.
 """
 

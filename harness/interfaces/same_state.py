@@ -1,7 +1,7 @@
 """What the workload `same-state` asks of a system, and what it records for its checker.
 
 A *case* is a short sequence of requests on separate data, whose names contain the case's number.
-Many cases can therefore share one cluster and one episode. docs/fuzzing.md has the
+Many cases can therefore share one cluster and one episode. docs/same-state.md has the
 rules, and `workloads/same_state/` applies them.
 """
 

@@ -1,6 +1,6 @@
 """The sequence that a workload supplies to the service check, and what the check records.
 
-The rules are in docs/verdicts.md, and `workloads/service_*.py` apply them.
+The rules are in docs/recovery.md, and `workloads/service_*.py` apply them.
 """
 
 from __future__ import annotations

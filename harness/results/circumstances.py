@@ -4,7 +4,7 @@ A signature names a symptom, which another bug may share. An acceptance therefor
 episodes that showed the failure. It also counts the failure's circumstances, and each later
 campaign compares its own counts with those. Even an unchanged bug occurs in new circumstances now
 and then, so a difference counts only if chance does not explain it.
-docs/nightly.md#what-an-acceptance-covers has the rules.
+docs/acceptances.md#what-an-acceptance-covers has the rules.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decide whether the failure of a saved run is fixed in the current build.
 
-docs/fuzzing.md has the rules. The runs are a campaign with a results directory of its
+docs/verify.md has the rules. The runs are a campaign with a results directory of its
 own, so that testing an old commit neither changes the triage nor moves `latest`.
 """
 

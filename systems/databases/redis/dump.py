@@ -1,6 +1,6 @@
 """Read all data of a Redis or Valkey server, in a form that is equal on all its replicas.
 
-docs/fuzzing.md says what counts as data, and what is left out.
+docs/same-state.md says what counts as data, and what is left out.
 """
 
 from __future__ import annotations

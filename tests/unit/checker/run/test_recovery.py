@@ -1,4 +1,4 @@
-"""Each rule of docs/verdicts.md from both sides, on whole runs of a scripted store."""
+"""Each rule of docs/recovery.md from both sides, on whole runs of a scripted store."""
 
 from __future__ import annotations
 

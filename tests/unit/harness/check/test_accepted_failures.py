@@ -1,4 +1,4 @@
-"""Compare the acceptance of a run's failures with the rules in docs/nightly.md."""
+"""Compare the acceptance of a run's failures with the rules in docs/acceptances.md."""
 
 from __future__ import annotations
 

@@ -507,7 +507,8 @@ def query_role(body: str, **keys: Any) -> Any:
 
 
 def test_every_option_is_documented_in_reference() -> None:
-    page = (ROOT / "docs/programs.md").read_text()
+    names = ("programs", "clients", "logs-and-assertions")
+    page = "".join((ROOT / f"docs/{name}.md").read_text() for name in names)
     # Words in code spans.
     documented = set(re.findall(r"\w+", " ".join(re.split("`+", page)[1::2])))
     pending: list[Any] = [ProgramOptions]
