@@ -77,6 +77,7 @@ from weaklink.harness.search.events import (
     ShrinkStarted,
 )
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
+from weaklink.harness.search.run_scheduler import SEED_COUNT
 from weaklink.harness.search.run_task import RunTask, execute_run_task, format_saved_plan_command
 from weaklink.harness.search.shrink.saved_run import ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
@@ -86,7 +87,6 @@ R = TypeVar("R")
 
 # A saved example is retried with several seeds, because code changes can shift its timing.
 SEEDS_PER_EXAMPLE = 5
-SEED_COUNT = 1_000_000_000  # A random first seed is below this, and so is easy to type.
 PROGRESS_INTERVAL_S = 5.0  # How often the statistics are saved and reported.
 SHRINK_GRACE_S = 600  # The time that a worker gets to confirm and plot a shrunk plan.
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import chain, combinations, count
-from random import Random
+from itertools import chain, combinations
 
 from msgspec.structs import replace
 
@@ -33,7 +32,7 @@ from weaklink.harness.search.base_plans import (
     exclude_unavailable_faults,
     load_base_plans,
 )
-from weaklink.harness.search.campaign import SEED_COUNT, Campaign, CampaignOptions
+from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,
     CampaignEvidence,
@@ -42,7 +41,6 @@ from weaklink.harness.search.campaign_gaps import (
 )
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
-from weaklink.harness.search.crash_runs import MAX_CRASH_RUN_LENGTH, CrashRuns
 from weaklink.harness.search.event_tracker import EventTracker
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.fuzz_support import get_fuzz_support
@@ -50,15 +48,16 @@ from weaklink.harness.search.random_plans import (
     FULL_ROUND_PERIOD,
     ROUNDS_PER_ORDER,
     choose_base_index,
-    generate_plan,
     get_generated_values,
-    is_paced_by_measurement,
 )
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.features import list_used_features
 from weaklink.harness.search.random_plans.live_plans import limit_episodes
+from weaklink.harness.search.random_plans.run_kinds import STANDARD
 from weaklink.harness.search.random_plans.run_size import SHORTEST_LIVE_RUN, LiveRunLength
 from weaklink.harness.search.random_plans.run_traits import TrafficSource
+from weaklink.harness.search.random_plans.variation import is_paced_by_measurement
+from weaklink.harness.search.run_scheduler import RunScheduler, ScheduledRun
 from weaklink.harness.search.search_space import (
     describe_search_space,
     describe_single_runs,
@@ -123,20 +122,21 @@ class _FuzzSource(CaseSource[CampaignResult]):
         if self.overrides.seed is None:
             # Align the seeds so that no shard skips a kind of plan that the others run.
             self._first_seed -= self._first_seed % (len(self.plans) * ROUNDS_PER_ORDER)
-        self._seeds = options.executor.select_shard(count(self._first_seed))
         self._is_search = options.max_time > 0  # Otherwise it only repeats one run.
         required_seeds = self._select_required_seeds() if self._is_search else {}
         self._not_run = set(required_seeds)
-        self._standard_tests = StandardTests(self.plans, required_seeds)
-        first_crash_seed = Random(f"crash runs {self._first_seed}").randrange(SEED_COUNT)
-        self._crash_runs = CrashRuns(
-            self.plans if self._is_search else (),
-            options.executor.select_shard(count(first_crash_seed)),
+        self._scheduler = RunScheduler(
+            self.plans,
+            self._first_seed,
+            required_seeds,
+            options.executor.select_shard,
+            is_search=self._is_search,
         )
+        opening = self._scheduler.opening
+        self._standard_tests = StandardTests([run.plan for run in opening if run.kind is STANDARD])
         self._has_default_time = options.has_default_time
         if self._has_default_time:
-            self.min_runs = max(1, len(self._standard_tests.plans))
-        self._started_plans: set[str] = set()
+            self.min_runs = max(1, len(opening))
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
         self._traffic: dict[str, TrafficSource] = {}
@@ -164,22 +164,29 @@ class _FuzzSource(CaseSource[CampaignResult]):
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         plans = self.plans
         yield from map(SearchNotice, [*self._notices, *describe_search_space(plans)])
-        standard_tests = self._standard_tests.plans
+        opening = self._scheduler.opening
         description = f"generated from {pluralize(len(plans), 'plan')}"
-        yield CampaignStarted(description, self._first_seed, bool(standard_tests))
+        yield CampaignStarted(description, self._first_seed, bool(opening))
         self._record_traffic()
-        yield chain(map(self._plan_standard_test, standard_tests.values()), self._plan_runs())
+        yield chain(map(self._plan_opening_run, opening), self._plan_runs())
+
+    def _plan_opening_run(self, run: ScheduledRun) -> PlannedRun:
+        if self._has_default_time:
+            return replace(self._attribute_run(run.plan, run.purpose), restarts_clock=True)
+        plan = limit_episodes(run.plan, max(0, self._unspent_time))
+        return self._attribute_run(plan, run.purpose)
 
     def _plan_runs(self) -> Iterator[PlannedRun]:
-        seeds = (seed for seed in self._seeds if seed not in self._standard_tests.plans)
         while True:
-            crash_seed = self._crash_runs.take_seed_if_due() if self._has_spare_time() else None
-            if crash_seed is None:
-                run = self._plan_run(next(seeds), Purpose.GENERATED)
-            else:
-                run = self._plan_run(crash_seed, Purpose.CRASH)
-            self._crash_runs.add_planned(run.plan, only_crashes=crash_seed is not None)
-            yield run
+            run = self._scheduler.generate_run(
+                self._experience,
+                self._choose_run_length,
+                self._traffic,
+                has_spare_time=self._has_spare_time(),
+            )
+            # Of the declaration, only the tolerated faults matter to a run and to its saved plan.
+            fuzz = FuzzOptions(tolerated_faults=run.plan.fuzz.tolerated_faults)
+            yield self._attribute_run(replace(run.plan, fuzz=fuzz), run.purpose)
 
     def _has_spare_time(self) -> bool:
         """Return whether another run would leave time for the base plans that have not run yet."""
@@ -192,53 +199,23 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._traffic.update(traffic)
             self._traffic_gaps += gaps
 
-    def _plan_standard_test(self, plan: Plan) -> PlannedRun:
-        if not self._has_default_time:
-            plan = limit_episodes(plan, max(0, self._unspent_time))
-        run = self._attribute_run(plan, Purpose.STANDARD)
-        return replace(run, restarts_clock=self._has_default_time)
-
     def _attribute_run(self, plan: Plan, purpose: Purpose) -> PlannedRun:
         """Return the run of a generated plan, which counts for its base plan."""
         index = choose_base_index(self.plans, plan.seed)
         origin = replace(self._origins[index], purpose=purpose, parent="")
         return PlannedRun(plan, scope=get_acceptance_scope(self.plans[index]), origin=origin)
 
-    def _plan_run(self, seed: int, purpose: Purpose) -> PlannedRun:
-        base = self.plans[choose_base_index(self.plans, seed)]
-        experience = self._experience[base.system.name]
-        only_crashes = purpose is Purpose.CRASH
-        is_first_run = self._is_search and not only_crashes and base.name not in self._started_plans
-        if is_first_run:
-            self._started_plans.add(base.name)
-        plan = generate_plan(
-            self.plans,
-            seed,
-            self._traffic,
-            experience,
-            self._choose_run_length(experience, only_crashes=only_crashes),
-            is_first_run=is_first_run,
-            only_crashes=only_crashes,
-        )
-        # Of the declaration, only the tolerated faults matter to a run and to its saved plan.
-        plan = replace(plan, fuzz=FuzzOptions(tolerated_faults=plan.fuzz.tolerated_faults))
-        return self._attribute_run(plan, purpose)
-
-    def _choose_run_length(self, experience: Experience, *, only_crashes: bool) -> LiveRunLength:
+    def _choose_run_length(self, experience: Experience) -> LiveRunLength:
         """Return bounds that leave time for the base plans that have not run yet."""
         keys = {assignment.partition("=")[0] for assignment in self.overrides.set_options}
         if self.overrides.time_limit is not None or "time_limit" in keys:
-            return LiveRunLength(self.plans[0].time_limit, self.plans[0].time_limit)
+            return LiveRunLength(self.plans[0].time_limit, self.plans[0].time_limit, is_fixed=True)
         bounds = LiveRunLength().fit_into(self._max_time, min(3, len(self.plans)))
         # A base plan needs two runs to use all spellings and tasks.
         bounds = bounds.prefer_runs(self._max_time, 2 * len(self.plans), experience.mean_overhead)
         run_count = max(1, len(self._not_run))
-        time_left = round(self._unspent_time * (1 - self._crash_runs.share))
-        bounds = bounds.fit_into(time_left, run_count, experience.mean_overhead)
-        if only_crashes:
-            length = min(bounds.longest, MAX_CRASH_RUN_LENGTH)
-            return LiveRunLength(length, length)
-        return bounds
+        time_left = round(self._unspent_time * (1 - self._scheduler.reserved_share))
+        return bounds.fit_into(time_left, run_count, experience.mean_overhead)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         duration_s = result.episode_table.duration_s or result.duration_s
@@ -248,7 +225,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         result = _excuse_rejected_settings(plan, settings, result)
         if purpose is not Purpose.RETRY:
             base_index = choose_base_index(self.plans, plan.seed)
-            if purpose is not Purpose.CRASH:
+            if self._scheduler.is_turn(plan.seed):
                 self._not_run.discard(base_index)
                 self._runs_by_plan[base_index] += 1
             is_standard = purpose is Purpose.STANDARD

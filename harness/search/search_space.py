@@ -21,7 +21,6 @@ from weaklink.harness.interfaces.external_system import ExternalSystem
 from weaklink.harness.interfaces.guarantees import SettingRange
 from weaklink.harness.interfaces.system import all_node_ids
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.search.random_plans import is_paced_by_measurement
 from weaklink.harness.search.random_plans.cluster_config import (
     list_cluster_sizes,
     list_fuzzable_settings,
@@ -29,6 +28,7 @@ from weaklink.harness.search.random_plans.cluster_config import (
 from weaklink.harness.search.random_plans.features import get_features, list_searched_spellings
 from weaklink.harness.search.random_plans.stalls import may_generate_stalls
 from weaklink.harness.search.random_plans.strict_directories import may_have_strict_directories
+from weaklink.harness.search.random_plans.variation import is_paced_by_measurement
 from weaklink.nemesis.catalog import (
     LOSE_UNSYNCED,
     MAINTENANCE,

@@ -8,15 +8,15 @@ configuration.
 Runs that each omit most features find more bugs than runs that enable all of them (Groce et al.,
 "Swarm Testing", ISSTA 2012). Values are sampled near boundaries; see `boundary_values`.
 
-Each kind of run has a profile. Those of the simulator and of applications are in `profiles`. They
-draw one of the `strategies`, then the cluster, then the `run_traits`, and take their faults from
+Runs in the simulator and of applications are generated in `profiles`. They draw one of the
+`strategies`, then the cluster, then the `run_traits`, and take their faults from
 `nemesis/scenarios/`.
 
-The profile of `live` is in `live_plans`. After the standard test, its runs consist of episodes,
-which `live_episodes` draws for a `live_cluster`; `damaged_files` has those that corrupt files. Such
-a plan also depends on an immutable `Experience`, such as the failover time that earlier runs
-measured, so its run is reproduced from the saved plan. The driver `vm` gets the same plans, with
-thread stalls in addition.
+A live run is of one of the `run_kinds`, each of which has a function in `live_plans`. Most consist
+of episodes, which `live_episodes` draws for a `live_cluster`; `damaged_files` has those that
+corrupt files. Such a plan also depends on an immutable `Experience`, such as the failover time that
+earlier runs measured, so its run is reproduced from the saved plan. The driver `vm` gets the same
+plans, with thread stalls in addition.
 
 The search is not guided by coverage, and does not learn triggers from a system's file operations
 or logs. In small trials, neither found bugs sooner: three seeded bugs for the first, and three bugs
@@ -32,27 +32,25 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.interface import Verdict
-from weaklink.harness.build.plan_loader import may_declare_guarantees
 from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.interfaces.driver_kind import DriverKind
-from weaklink.harness.interfaces.performance import LIMITS_CHECK
-from weaklink.harness.plan.kind import STANDARD_KIND
-from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
-from weaklink.harness.results.campaign_stats import FUZZ_PLAN_PREFIX
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
-from weaklink.harness.search.random_plans.live_plans import (
-    generate_crash_plan,
-    generate_live_plan,
-    generate_standard_test,
-)
+from weaklink.harness.search.random_plans.live_plans import LiveRun
 from weaklink.harness.search.random_plans.profiles import (
     SIM_KEEP_BASE_PERIOD,
     generate_application_plan,
     generate_simulated_plan,
 )
+from weaklink.harness.search.random_plans.run_kinds import RunKind, draw_kind, weigh_kinds
 from weaklink.harness.search.random_plans.run_size import DEFAULT_LIVE_RUN_LENGTH, LiveRunLength
 from weaklink.harness.search.random_plans.run_traits import TrafficSource
+from weaklink.harness.search.random_plans.variation import (
+    is_paced_by_measurement,
+    name_variation,
+    start_variation,
+)
 from weaklink.systems import STATE_MACHINE_SYSTEMS
 
 FULL_ROUND_PERIOD = 3
@@ -114,67 +112,32 @@ def generate_plan(
     experience: Experience = NO_EXPERIENCE,
     run_length: LiveRunLength = DEFAULT_LIVE_RUN_LENGTH,
     *,
+    kind: RunKind | None = None,
     is_first_run: bool = False,
-    only_crashes: bool = False,
 ) -> Plan:
     """Return a random variation of one of the base `plans`, determined by the arguments.
 
-    `traffic` has what applications were seen to do, by the name of the plan. `experience` is what
-    earlier live runs showed about the system of the base plan for `seed`. `is_first_run` says
-    whether the search has not generated a plan from that base plan yet. `only_crashes` asks for one
-    of the `crash_runs` of a live search.
+    `traffic` has what applications were seen to do, by the name of the plan. The other arguments
+    are for live runs, as in `LiveRun`. Without a `kind`, one is drawn by its weight.
     """
     rng = Random(seed)
     base = plans[choose_base_index(plans, seed)]
-    plan = _start_variation(base, seed)
+    plan = start_variation(base, seed)
     turn = _count_turns(plans, seed)
-    if only_crashes:
-        return generate_crash_plan(plan, base, plans, experience, run_length, rng)
     if is_paced_by_measurement(plan):
-        return generate_live_plan(
-            plan, base, plans, turn, experience, run_length, rng, is_first_run=is_first_run
-        )
+        kind = kind or draw_kind(weigh_kinds(base, experience), seed)
+        run_length = run_length.cap(kind.max_length)
+        run = LiveRun(plan, base, plans, turn, experience, run_length, rng, is_first_run)
+        return kind.generate(run)
     current = ResolvedPlan(plan)
     if current.driver is DriverKind.SIM:
         return generate_simulated_plan(current, base, plans, turn, rng)
     return generate_application_plan(current, base, plans, turn, traffic.get(base.name), rng)
 
 
-def generate_standard_plan(plans: Sequence[Plan], seed: int) -> Plan | None:
-    """Return the standard test of the base plan for `seed`, or None if a search gives it none."""
-    base = plans[choose_base_index(plans, seed)]
-    if not is_paced_by_measurement(base):
-        return None
-    return generate_standard_test(_start_variation(base, seed), base, _count_turns(plans, seed))
-
-
-def _start_variation(base: Plan, seed: int) -> Plan:
-    """Return a base plan under its generated name, without its faults and what depends on them."""
-    return replace(
-        base,
-        name=_generated_plan_name(base),
-        title=f"Generated from {base.name}",
-        description=base.description if may_declare_guarantees(str(base.path)) else "",
-        nemesis=(),
-        excluded_episodes={},
-        thresholds=NO_THRESHOLDS,
-        limits=(),
-        wait_until_ready=False,  # Faults during the start-up can reveal bugs too.
-        expect={name: verdict for name, verdict in base.expect.items() if name != LIMITS_CHECK},
-        seed=seed,
-        test_count=1,
-        path=None,
-    )
-
-
 def _count_turns(plans: Sequence[Plan], seed: int) -> int:
     """Return a number that increases by one in each round of the base plans."""
     return sum(divmod(seed, len(plans)))
-
-
-def is_paced_by_measurement(plan: Plan) -> bool:
-    """Return whether the plans generated from `plan` depend on the measured failover time."""
-    return not plan.driver.is_simulated and plan.kind == STANDARD_KIND
 
 
 def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Any]:
@@ -183,7 +146,7 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Any]:
     The result maps "nodes" and the names of settings to their new values.
     """
     values = _list_setting_values(plan)
-    bases = [base for base in plans if plan.name == _generated_plan_name(base)] or [plan]
+    bases = [base for base in plans if plan.name == name_variation(base)] or [plan]
     base_values = [_list_setting_values(base) for base in bases]
     return {
         name: value
@@ -194,7 +157,3 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Any]:
 
 def _list_setting_values(plan: Plan) -> dict[str, Any]:
     return {"nodes": plan.nodes, **flatten_options(plan.system.options)}
-
-
-def _generated_plan_name(base: Plan) -> str:
-    return FUZZ_PLAN_PREFIX + base.name

@@ -19,30 +19,18 @@ from weaklink.harness.interfaces.system import System
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.search.random_plans.live_cluster import LiveCluster
 from weaklink.harness.search.random_plans.live_targets import MIN_SIZE_WITH_MINORITY, ReplicaGroup
-from weaklink.harness.search.random_plans.rotation import rotate
 from weaklink.nemesis.catalog import CORRUPT_FILE
 from weaklink.nemesis.scenarios.damage import damage_files
 from weaklink.nemesis.scenarios.timeline import Timeline
 from weaklink.nemesis.scenarios.tolerated_faults import list_maintenance_tasks
 from weaklink.nemesis.tolerance import NO_LIMIT
 
-# One run in this many damages files: until each kind has had its turns, and from then on.
-FIRST_ROUND_PERIOD = 2
-LATER_ROUND_PERIOD = 6
 NUMBERED_FILE_TURNS = 2  # Per round. Each other kind has one.
 MAX_KINDS_PER_NODE = 3
 # For how many milliseconds the damaged nodes stay up. Background tasks often run every 30 or 60 s.
 FIRST_ROUND_UPTIME = 35_000
 LATER_ROUND_UPTIME = 65_000
 MAX_UPTIME_SHARE = 0.6  # Of the longest run.
-
-
-def is_damage_turn(system: System, kinds: FileKinds, seed: int) -> bool:
-    """Return whether the run with this seed should damage files."""
-    if not can_damage_files(system):
-        return False
-    period = FIRST_ROUND_PERIOD if _is_first_round(system, kinds) else LATER_ROUND_PERIOD
-    return rotate(range(period), seed, "damage") == 0
 
 
 def can_damage_files(system: System) -> bool:
@@ -62,7 +50,8 @@ def _list_damageable_services(system: System) -> list[str]:
     ]
 
 
-def _is_first_round(system: System, kinds: FileKinds) -> bool:
+def has_untried_damage(system: System, kinds: FileKinds) -> bool:
+    """Return whether the first round is still on, in which each kind of file has its turns."""
     return any(
         kinds.attempts.count(damage) < _get_turns(damage)
         for service in _list_damageable_services(system)
@@ -115,7 +104,7 @@ def draw_damage(cluster: LiveCluster, kinds: FileKinds, rng: Random) -> list[Com
     """Return the faults that damage the least-tried kinds of file, on a minority of each group."""
     cluster = cluster.slow_down().with_kinds(cluster.traits.kinds | {CORRUPT_FILE.name})
     system = cluster.traits.system
-    uptime_ms = FIRST_ROUND_UPTIME if _is_first_round(system, kinds) else LATER_ROUND_UPTIME
+    uptime_ms = FIRST_ROUND_UPTIME if has_untried_damage(system, kinds) else LATER_ROUND_UPTIME
     uptime = min(uptime_ms, MAX_UPTIME_SHARE * cluster.length_ms) * cluster.traits.ms
     attempts = Counter(kinds.attempts)
     faults = []

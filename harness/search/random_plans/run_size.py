@@ -47,10 +47,17 @@ HIGH_RATE = 1000  # Per second. The load is not raised beyond this.
 
 
 class LiveRunLength(Struct, frozen=True):
-    """The bounds on the time limit of a generated live run, in nanoseconds."""
+    """The bounds on the time limit of a generated live run. `is_fixed` if the user has set it."""
 
     shortest: Nanos = 60 * SECOND
     longest: Nanos = 180 * SECOND
+    is_fixed: bool = False
+
+    def cap(self, length: Nanos | None) -> LiveRunLength:
+        """Return bounds of at most `length`, unless that is None or the user has set another."""
+        if length is None or self.is_fixed:
+            return self
+        return LiveRunLength(min(self.shortest, length), min(self.longest, length))
 
     def fit_into(
         self, max_time: Nanos, run_count: int, overhead: Nanos | None = None

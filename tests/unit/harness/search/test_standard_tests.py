@@ -33,6 +33,7 @@ from weaklink.harness.search.base_plans import load_base_plans
 from weaklink.harness.search.campaign_acceptances import CampaignAcceptances
 from weaklink.harness.search.failures import SavedExample
 from weaklink.harness.search.random_plans import choose_base_index, select_base_plans
+from weaklink.harness.search.run_scheduler import RunScheduler
 from weaklink.harness.search.standard_tests import StandardTests
 from weaklink.nemesis.recorded.episodes import EpisodeTotals
 
@@ -40,8 +41,9 @@ BASE = {"system": "raft", "workload": "register", "driver": "live"}
 STANDARD_TIME = 90 * SECOND
 
 
-def make_tests(**keys: Any) -> StandardTests:
-    return StandardTests(select_base_plans([load_plan(BASE | keys)]), {0: 0})
+def generate_tests(**keys: Any) -> list[Plan]:
+    scheduler = RunScheduler(select_base_plans([load_plan(BASE | keys)]), 0, {0: 0})
+    return [run.plan for run in scheduler.opening]
 
 
 def make_result(plan: Plan, exit_code: int, finished: int, duration_s: float = 1) -> RunResult:
@@ -66,25 +68,25 @@ def make_result(plan: Plan, exit_code: int, finished: int, duration_s: float = 1
 
 def test_standard_test_has_the_thresholds_and_exclusions_of_its_base_plan() -> None:
     excluded = {"power-failure": "It never syncs."}
-    (plan,) = make_tests(nemesis="standard", excluded_episodes=excluded).plans.values()
+    (plan,) = generate_tests(nemesis="standard", excluded_episodes=excluded)
     assert plan.has_standard_test
     assert plan.excluded_episodes.items() >= excluded.items()
     assert plan.thresholds.all_faults_applied
 
 
 def test_standard_test_without_thresholds_is_not_taken_for_drawn_episodes() -> None:
-    (plan,) = make_tests(thresholds={"all_faults_applied": False}).plans.values()
+    (plan,) = generate_tests(thresholds={"all_faults_applied": False})
     assert not has_drawn_episodes(build_plan(plan).plan)
 
 
 @pytest.mark.parametrize(("keys", "clients"), [({}, 60), ({"concurrency": 4}, 4)])
 def test_standard_test_has_many_clients_by_default(keys: dict[str, int], clients: int) -> None:
-    assert make_tests(**keys).plans[0].concurrency == clients
+    assert generate_tests(**keys)[0].concurrency == clients
 
 
 @pytest.mark.parametrize("keys", [{"driver": "sim"}, {"ops": [{"at": "1s"}]}])
 def test_simulations_and_listed_operations_have_no_standard_test(keys: dict[str, Any]) -> None:
-    assert not make_tests(**keys).plans
+    assert not generate_tests(**keys)
 
 
 @pytest.mark.slow
@@ -115,7 +117,7 @@ def test_guarantees_of_an_adapter_share_one_standard_test_for_each_workload() ->
 def list_standard_tests(name: str) -> list[Any]:
     bases = load_base_plans([name], PlanOverrides()).plans
     seeds = {choose_base_index(bases, seed): seed for seed in range(len(bases))}
-    return list(StandardTests(bases, seeds).plans.values())
+    return [run.plan for run in RunScheduler(bases, 0, seeds).opening]
 
 
 @pytest.mark.parametrize(
@@ -125,16 +127,17 @@ def list_standard_tests(name: str) -> list[Any]:
 def test_standard_test_must_pass_as_a_whole_or_fail(
     exit_code: int, finished: int, is_gap: bool
 ) -> None:
-    tests = make_tests()
+    (plan,) = generate_tests()
+    tests = StandardTests([plan])
     assert [gap.code for gap in tests.find_gaps()] == [GapCode.STANDARD_TEST_INCOMPLETE]
-    tests.add(tests.plans[0], make_result(tests.plans[0], exit_code, finished))
+    tests.add(plan, make_result(plan, exit_code, finished))
     assert bool(list(tests.find_gaps())) == is_gap
 
 
 @pytest.mark.parametrize(("finished", "is_gap"), [(3, True), (20, False)])
 def test_accepted_failure_excuses_no_episode(finished: int, is_gap: bool) -> None:
-    tests = make_tests()
-    plan = tests.plans[0]
+    (plan,) = generate_tests()
+    tests = StandardTests([plan])
     result = replace(make_result(plan, EXIT_FAILED, finished), accepted_reason="It is known.")
     tests.add(plan, result)
     assert bool(list(tests.find_gaps())) == is_gap

@@ -34,8 +34,10 @@ from weaklink.harness.search.fuzz import fuzz_search
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.search.random_plans.experience import NO_EXPERIENCE, Experience
 from weaklink.harness.search.random_plans.live_cluster import draw_cluster
-from weaklink.harness.search.random_plans.run_size import LiveRunLength
+from weaklink.harness.search.random_plans.run_kinds import RUN_KINDS
+from weaklink.harness.search.random_plans.run_size import DEFAULT_LIVE_RUN_LENGTH, LiveRunLength
 from weaklink.harness.search.random_plans.run_traits import draw_traits
+from weaklink.harness.search.run_scheduler import RunScheduler
 from weaklink.nemesis.catalog import STANDARD_FAULTS
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.scenarios.follow_ups import list_follow_ups
@@ -70,11 +72,26 @@ class FragileStore(UndeclaredStore):
     )
 
 
+def take_turn(
+    scheduler: RunScheduler,
+    base: Plan,
+    experience: Experience = NO_EXPERIENCE,
+    run_length: LiveRunLength = DEFAULT_LIVE_RUN_LENGTH,
+) -> Plan:
+    experiences = {base.system.name: experience}
+    return scheduler.generate_run(experiences, lambda _: run_length, has_spare_time=False).plan
+
+
+def generate_first_turn(base: Plan, seed: int = 0) -> Plan:
+    return take_turn(RunScheduler([base], seed, {}), base, run_length=LONG_RUN)
+
+
 def generate(
     system: Any, count: int, experience: Experience = NO_EXPERIENCE, **keys: Any
 ) -> list[Plan]:
     base = load_plan({"system": system, "workload": "register", "driver": "live", **keys})
-    return [generate_plan([base], seed, experience=experience) for seed in range(count)]
+    scheduler = RunScheduler([base], 0, {})
+    return [take_turn(scheduler, base, experience) for _ in range(count)]
 
 
 def make_experience(*seconds: int) -> Experience:
@@ -82,6 +99,7 @@ def make_experience(*seconds: int) -> Experience:
 
 
 FAST = Experience(recovery_times=RecoveryTimes((SECOND // 5,)))
+KINDS = {kind.name: kind for kind in RUN_KINDS}
 LONG_RUN = LiveRunLength(180 * SECOND, 180 * SECOND)
 
 
@@ -126,7 +144,7 @@ def list_scenarios(plan: Plan) -> list[str]:
 def test_first_run_of_transactions_has_the_full_rate_and_long_stretches_without_faults() -> None:
     base = load_plan({"system": "etcd", "workload": "append", "driver": "live"})
     for seed in range(4):
-        plan = generate_plan([base], seed, is_first_run=True)
+        plan = generate_first_turn(base, seed)
         assert set(plan.system.options) <= {"spellings"}
         assert (plan.workload, plan.rate) == (base.workload, ResolvedPlan(base).workload.rate)
         assert list_scenarios(plan).count("busy") >= 2
@@ -157,7 +175,7 @@ def test_search_draws_every_scenario() -> None:
 @pytest.mark.slow
 def test_crash_runs_have_every_kind_of_crash_in_the_smallest_cluster() -> None:
     base = load_plan({"system": "etcd", "workload": "register", "driver": "live"})
-    plans = [generate_plan([base], seed, experience=FAST, only_crashes=True) for seed in range(4)]
+    plans = [generate_plan([base], seed, experience=FAST, kind=KINDS["crash"]) for seed in range(4)]
     assert {plan.nodes for plan in plans} == {1}
     scenarios = [set(list_scenarios(plan)) for plan in plans]
     assert set().union(*scenarios) == {f"brief-{kind}" for kind in CRASHES}
@@ -174,12 +192,14 @@ def test_crash_points_have_a_node_that_catches_up_from_its_peers() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("system", "nodes"),
-    [({"name": "redis", "fsync": "always"}, 1), pytest.param("etcd", 3, id="beside damage")],
+    ("system", "nodes", "turns"),
+    [({"name": "redis", "fsync": "always"}, 1, 7), pytest.param("etcd", 3, 14, id="with damage")],
 )
-def test_crash_points_are_armed_in_every_episode_of_their_run(system: Any, nodes: int) -> None:
+def test_crash_points_are_armed_in_every_episode_of_their_run(
+    system: Any, nodes: int, turns: int
+) -> None:
     armed_runs = 0
-    for plan in generate(system, 7, FAST, nodes=nodes):
+    for plan in generate(system, turns, FAST, nodes=nodes):
         armed = [
             fault.options["episode"]
             for fault in plan.nemesis
@@ -187,16 +207,16 @@ def test_crash_points_are_armed_in_every_episode_of_their_run(system: Any, nodes
         ]
         assert armed in ([], [name for name, _ in group_episodes(plan.nemesis)])
         armed_runs += bool(armed)
-    assert armed_runs == 2
+    assert armed_runs == 2 * turns // 7
 
 
 @pytest.mark.slow
 def test_base_plan_keeps_its_timers_in_some_runs() -> None:
     fault = {"fault": "kill", "targets": "n2", "at": "3s", "duration": "1s"}
     plans = generate("raft", 4, nemesis=[fault])
-    assert plans[0].nemesis[0].options["at"] == "3s"
-    assert len(plans[0].nemesis) > 1
-    assert not plans[0].has_episodes
+    timed = [plan for plan in plans if not plan.has_episodes]
+    assert timed
+    assert all(plan.nemesis[0].options["at"] == "3s" and len(plan.nemesis) > 1 for plan in timed)
     assert any(plan.has_episodes for plan in plans)
 
 
@@ -259,8 +279,9 @@ def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
     globs = numbered | set("efghijklmnop")
     kinds = FileKinds(frozenset(StoredFiles("", glob) for glob in globs))
     damage_seeds = []
+    scheduler = RunScheduler([base], 0, {})
     for seed in range(30):
-        plan = generate_plan([base], seed, experience=Experience(file_kinds=kinds))
+        plan = take_turn(scheduler, base, Experience(file_kinds=kinds))
         damages = [fault.options for fault in plan.nemesis if fault.name == "corrupt-file"]
         if not damages:
             continue
@@ -279,7 +300,8 @@ def test_short_search_damages_every_kind_of_file_and_then_moves_on() -> None:
         assert list_scenarios(plan) == ["damage-files"]
         assert plan.nemesis[-2].name == "corrupt-file"
         assert parse_duration(plan.nemesis[-1].options["trigger_delay"]) >= 35 * SECOND
-    assert [seed < 14 for seed in damage_seeds] == [True] * 6 + [False]
+    assert sum(seed < 14 for seed in damage_seeds) == 5
+    assert 1 <= sum(seed >= 16 for seed in damage_seeds) <= 3
 
 
 @pytest.mark.slow
@@ -318,7 +340,7 @@ def list_two_group_episodes(plan: Plan) -> list[list[ComponentSpec]]:
 def test_first_sharded_run_disturbs_one_shard_while_another_stalls(nodes: int, leader: str) -> None:
     system = {"name": "mongodb", "shards": 2, "timeout": "3s"}
     base = load_plan({"system": system, "workload": "append", "driver": "live", "nodes": nodes})
-    plan = generate_plan([base], 0, run_length=LONG_RUN, is_first_run=True)
+    plan = generate_first_turn(base)
     assert plan.concurrency > base.concurrency
 
     pairs = []
@@ -336,7 +358,7 @@ def test_sharded_run_replaces_an_excluded_fault() -> None:
     system = {"name": "mongodb", "shards": 2}
     fuzz = {"excluded_faults": {"kill": "It keeps its data in memory."}}
     base = load_plan({"system": system, "workload": "append", "driver": "live", "fuzz": fuzz})
-    plan = generate_plan([base], 0, run_length=LONG_RUN, is_first_run=True)
+    plan = generate_first_turn(base)
     names = [fault.name for faults in list_two_group_episodes(plan) for fault in faults[:2]]
     assert set(names) == {"partition", "pause"}
     assert len(names) > 20
