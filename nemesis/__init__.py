@@ -15,6 +15,18 @@ The high layer turns a plan's `nemesis` into operations:
 - `episodes` paces faults by the clients' results instead.
 - `validation` compares a plan's faults with its system.
 - `scenarios` has what generated plans draw their faults from.
+
+An entry of a plan's `nemesis` passes through five stages, of which only the fourth performs I/O:
+
+1. The catalog names its factory in `faults`, which turns its options into a `FaultDefinition`.
+2. `schedule` generates the operations that inject and heal it.
+3. For each of them, its `Nemesis` looks at a `ClusterView`, and returns actions such as `KillNode`.
+4. The driver applies these through `runtime`. Their results enter the history as evidence.
+5. `recorded` turns the history into a `FaultInterval` for each injection, which checkers and
+   reports read.
+
+Only this package, the systems' declarations and the generators of plans spell out the name of a
+fault. Other code asks its `FaultType`.
 """
 
 if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a second copy.

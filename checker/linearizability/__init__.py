@@ -7,4 +7,7 @@ The stages are:
   `monitors` need no search, such as the one for registers with unique values. Its `search` has
   depth-first, frontier and beam searches for all other cases.
 - `prove` finds a few operations that show a violation, verifies them, and describes them.
+
+Inner loops are ordinary Python that Cython compiles during the installation, and that also runs
+uncompiled (harness/base/kernels.py).
 """

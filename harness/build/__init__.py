@@ -13,4 +13,8 @@ The baseline, the workload and the service check depend on each other's results,
 `GeneratorBuilder` writes them as a coroutine (harness/generator/script.py). It records in the
 history where each stage begins, and at the end a `ServiceReport`, from which
 checker/run/recovery.py derives the verdict.
+
+With episodes, `EpisodeStage` pauses the workload after each visit, runs the service check, compares
+the replicas, and has the history so far checked (`online_checks`), which is also how `stop_on`
+works. Before the first fault on a user's program, `calibration` fits the load to it.
 """

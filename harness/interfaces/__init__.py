@@ -6,4 +6,7 @@
 - `driver` and `driver_kind` describe what executes a run.
 
 The interfaces of faults and checkers are in nemesis/actions.py and checker/interface.py.
+
+An adapter for an external system implements `launch` and `open_client`. Everything else is an
+optional protocol, such as `SupportsMembership`.
 """

@@ -4,6 +4,10 @@
 and `matrix` compares runs. All show an anomaly through the `ProofView` in `proof_view`.
 
 Every run imports this package, so its functions import the renderers only when they are called.
+
+A crash, an outage or a difference between replicas has no proof, and is drawn from an `Incident`
+(`incidents`). A run's plots are drawn on a `Sketch`, which is saved as SVG or PNG. All reports take
+a node's role and condition from nemesis/recorded/node_periods.py.
 """
 
 from __future__ import annotations

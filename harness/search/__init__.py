@@ -19,4 +19,9 @@ reported and shrunk like any other. When the campaign ends, `CampaignAcceptances
 accepted runs with what each entry has seen, and those of a failure that has clearly changed count
 as failed.
 `accept` writes the entries, and `accept_sampling` continues a short search for their sake.
+
+For a simulated run, random_plans/strategies.py says how often `fuzz` draws from each scenario. A
+live `fuzz` has a table of kinds of run (random_plans/run_kinds.py), which begins with the standard
+test, and `run_scheduler` gives each kind its share of the time. Most of its runs are ordinary plans
+with many episodes (random_plans/live_episodes.py).
 """

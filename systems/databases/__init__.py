@@ -11,4 +11,7 @@ Each database has a package with these modules, as far as it needs them:
 
 The modules of the same names in this package have what all databases share, and `server` here has
 their base class. A database's client library is imported only when a run connects.
+
+Spellings and tasks reach more of a database's code without changing the history, so no checker
+knows them.
 """

@@ -8,4 +8,9 @@ nemesis's actions to the cluster that `cluster_factory.py` creates.
 - `platforms/` says where nodes run, and which addresses they have there.
 - `links/`, `disks/` and `clocks/` have the back ends that inject each kind of fault.
 - `processes/` and `native/` support these: process trees, control pipes and the C libraries.
+
+Programs run on a `Platform`, which is composed of hosts, addresses, links, disks and clocks. The
+pure `choose_platform` picks the hosts and the links, and tells `validate` and `fuzz` which faults
+are possible. When a node exits, the driver only records the facts. checker/run/exits.py decides
+whether that was a crash, during the run and again in `weaklink check`.
 """
