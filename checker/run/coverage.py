@@ -329,7 +329,7 @@ def _find_missing_failovers(episodes: Sequence[RecordedEpisode]) -> Iterator[Fin
     """Yield one finding for all episodes in which the remaining nodes served no update."""
     if unserved := _select_by_failover(episodes, FailoverOutcome.UNSERVED):
         yield FindingCode.TOO_FEW_OPERATIONS.finding(
-            f"the other nodes served no update during {_name_episodes(unserved)}",
+            f"the other nodes accepted no write during {_name_episodes(unserved)}",
             remedy=FAILOVER_REMEDY,
             episodes=[episode.header.number for episode in unserved],
         )

@@ -345,17 +345,17 @@ def _write_note(rule: ExitRule, exit: NodeExit) -> RunNote | None:
     match rule:
         case ExitRule.DISK_FULL:
             message = f"node {exit.node} exited, which is allowed while its disk is full"
-            return RunNote(NoteCode.FULL_NODE_EXITED, message)
+            return RunNote(NoteCode.FULL_NODE_EXITED, message, exit.node)
         case ExitRule.IO_ERROR:
             message = f"node {exit.node} exited, which is allowed after a failed write or sync"
-            return RunNote(NoteCode.IO_ERROR_EXIT, message)
+            return RunNote(NoteCode.IO_ERROR_EXIT, message, exit.node)
         case ExitRule.DAMAGED | ExitRule.ABSENT_DAMAGED:
             detail = exit.error.fields.get("fatal_error") or f"see {exit.node}/node.log"
             message = f"{exit.error.message}, which is allowed after `corrupt-file`: {detail}"
-            return RunNote(NoteCode.DAMAGED_NODE_EXITED, message)
+            return RunNote(NoteCode.DAMAGED_NODE_EXITED, message, exit.node)
         case ExitRule.ABSENT:
             message = f"{_describe_absence(exit)}, which is allowed"
-            return RunNote(NoteCode.ABSENT_NODE_EXITED, message)
+            return RunNote(NoteCode.ABSENT_NODE_EXITED, message, exit.node)
     return None
 
 
@@ -371,5 +371,5 @@ def _describe_absence(exit: NodeExit) -> str:
 
 def make_exit_gap(exit: NodeExit, message: str) -> Gap:
     """Return the gap for the exit of a leaving or joining node that nothing explains."""
-    remedy = f"Read {exit.node}/node.log to see whether the exit is a defect."
+    remedy = f"Read {exit.node}/node.log to see whether the exit is a bug."
     return Gap(GapCode.MEMBER_EXIT_UNEXPLAINED, f"{message}: {exit.error}", remedy)

@@ -447,11 +447,16 @@ class RecoveryVerdict:
             return (
                 "; the workload has no service check, so each operation only had to succeed again"
             )
-        measured = self._report.measured_refusals
-        refusals = [f"{' or '.join(codes)} for `{name}`" for name, codes in measured.items()]
+        allowed = [
+            f"{' or '.join(map(_quote_error, codes))} for `{name}`"
+            for name, codes in self._report.measured_refusals.items()
+        ]
         text = "; the service check passed"
-        if refusals:
-            text += f"; measured before the workload, and taken for refusals: {', '.join(refusals)}"
+        if allowed:
+            text += (
+                ". It allowed the errors that some nodes gave even before any fault: "
+                f"{', '.join(allowed)}"
+            )
         return text
 
     def find_silent_node(self) -> Gap | None:
@@ -515,13 +520,19 @@ def _find_request(ledger: RequestLedger, failure: ServiceFailure) -> LedgerEntry
     return next(matches, None)
 
 
+def _quote_error(code: str) -> str:
+    """Quote an error as the server named it, without the prefix from `identify_error`."""
+    return f"`{code.removeprefix('refused-')}`"
+
+
 def _suggest_refusal(request: LedgerEntry) -> str:
     return f"If a healthy node may give this error, add `refusals: [{request.code}]` to the plan."
 
 
 def _describe_request(request: LedgerEntry) -> str:
-    key = "" if request.key is UNSET else f" of key {request.key}"
-    return f"`{request.operation}`{key}"
+    noun = "set" if request.operation == "elements" else "key"  # Each key is a separate set.
+    key = "" if request.key is UNSET else f" for {noun} {request.key}"
+    return f"the `{request.operation}` request{key}"
 
 
 def _describe_request_and_node(request: LedgerEntry) -> str:

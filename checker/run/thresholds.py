@@ -62,6 +62,20 @@ def _find_broken_operation(history: History) -> str:
     return ""
 
 
+def _explain_broken_operation(history: History, kind: str) -> str:
+    """Return the remedy, and account for the successes that a summary's counts include."""
+    successes = sum(
+        request.operation == kind and request.call.is_ok for request in get_ledger(history).requests
+    )
+    observation = f"Every `{kind}` failed."
+    if successes:
+        observation = (
+            f"Every `{kind}` of the workload failed; only {successes:,} of the service check "
+            "succeeded."
+        )
+    return f"{observation} Look for the cause in its errors and the nodes' logs."
+
+
 def _find_followers(history: History) -> set[NodeId]:
     """Return the nodes of a program that leave their reads to a leader.
 
@@ -154,7 +168,7 @@ class ThresholdChecker(StagedChecker):
         reached = {shortfall.key: min(shortfall.counts.values()) for shortfall in shortfalls}
         remedy = suggest_lower_thresholds(reached)
         if shortfalls[0].key == "min_ok_ops" and (kind := _find_broken_operation(history)):
-            remedy = f"Every `{kind}` failed. Look for the cause in its errors and the nodes' logs."
+            remedy = _explain_broken_operation(history, kind)
         elif shortfalls[0].key == "min_ok_ops" and (unsent := self._find_unsent_operation(history)):
             remedy = (
                 f"The clients sent no `{unsent}`. Change the workload's options so that they do. "

@@ -272,7 +272,7 @@ def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval])
     A fault that began later may have prolonged the outage, and is named separately.
 
     >>> describe_outage("`write`", Outage(2 * SECOND, 5 * SECOND), [])
-    '3 s for `write`, from 2 s, without a fault'
+    '3 s for `write`, from 2 s, and began while no fault was active'
     """
 
     def measure_overlap(fault: FaultInterval) -> Nanos:
@@ -281,31 +281,40 @@ def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval])
     started = [fault for fault in faults if fault.onset < outage.end]
     earlier = [fault for fault in started if not outage.began_before(fault)]
     later = [fault for fault in started if outage.began_before(fault)]
-    context = "without a fault"
+    beginning = "while no fault was active"
+    sequel = ""
     if earlier:
         main = max(earlier, key=measure_overlap)
-        relation = "during"
-        if measure_overlap(main) < 0:
-            relation = "after"
-        elif 2 * (outage.end - main.end) > outage.length:
-            relation = "during and after"
         others = [fault for fault in earlier if 2 * measure_overlap(fault) > outage.length]
-        context = f"{relation} {_name_faults([main, *others])}"
+        names = _name_faults([main, *others])
+        if measure_overlap(main) < 0:
+            beginning = f"after {names} had ended"
+        else:
+            beginning = f"during {names}"
+            if 2 * (outage.end - main.end) > outage.length:
+                sequel = ". Most of it came after that fault had ended"
     if later:
-        context += f"; it began before {_name_faults(later)}"
+        sequel = f". It continued during {_name_faults(later)}"
     affected = f" for {scope}" if scope else ""
     length = format_duration(outage.length)
-    return f"{length}{affected}, from {format_duration(outage.start)}, {context}"
+    return (
+        f"{length}{affected}, from {format_duration(outage.start)}, and began {beginning}{sequel}"
+    )
 
 
 def _name_faults(faults: Sequence[FaultInterval]) -> str:
-    return join_with_conjunction(list(dict.fromkeys(map(_name_fault, faults))), "and")
-
-
-def _name_fault(fault: FaultInterval) -> str:
-    if not fault.target or fault.type is MAINTENANCE:  # Its label names the task.
-        return fault.label
-    return f"{fault.name} {fault.target.removesuffix('.all')}"
+    """Return a phrase such as "the faults `kill` on n1, n2 and `pause` on n3"."""
+    nodes_by_name: dict[str, set[str]] = {}
+    for fault in faults:
+        if fault.type is MAINTENANCE or not fault.nodes:  # Its label names the task, or the links.
+            nodes_by_name[fault.label] = set()
+        else:
+            nodes_by_name.setdefault(fault.name, set()).update(fault.nodes)
+    names = [
+        f"`{name}` on {', '.join(sorted(nodes))}" if nodes else f"`{name}`"
+        for name, nodes in nodes_by_name.items()
+    ]
+    return f"the {'fault' if len(names) == 1 else 'faults'} {join_with_conjunction(names, 'and')}"
 
 
 def _find_outages_by(

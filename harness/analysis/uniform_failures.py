@@ -52,6 +52,7 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
             RunNote(
                 NoteCode.NODE_ALWAYS_FAILED,
                 f"every operation through {node} failed: {failed_nodes[node]}",
+                node,
             )
             for node in sorted(failed_nodes)
         ]

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 
 from msgspec import Struct
 
 from weaklink.harness.base.package_codes import PACKAGE_CODES, SavedCode
+from weaklink.harness.base.text import join_with_conjunction
 
 
 class NoteCode(StrEnum):
@@ -70,11 +71,38 @@ def find_nondeterminism_codes(notes: Iterable[RunNote]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(note.code for note in notes if note.code in causes))
 
 
-class RunNote(Struct, frozen=True):
-    """A remark about a run. Programs use its `code`, and never its `message`."""
+class RunNote(Struct, frozen=True, omit_defaults=True):
+    """A remark about a run. Programs use its `code`, and never its `message`.
+
+    It has a `node` if a run may have such a note for each of its nodes.
+    """
 
     code: SavedCode
     message: str
+    node: str = ""
 
     def __str__(self) -> str:
         return self.message
+
+
+def merge_node_notes(notes: Sequence[RunNote]) -> list[RunNote]:
+    """Shorten a summary: let the first note of each kind name the other nodes that have one.
+
+    >>> exits = [RunNote("exit", f"{node} exited", node) for node in ("n1", "n2", "n3")]
+    >>> [note.message for note in merge_node_notes(exits)]
+    ['n1 exited (and similarly n2 and n3)']
+    """
+    nodes_by_code: dict[str, list[str]] = {}
+    for note in notes:
+        if note.node:
+            nodes_by_code.setdefault(note.code, []).append(note.node)
+    merged = []
+    for note in notes:
+        nodes = nodes_by_code.get(note.code, []) if note.node else []
+        if nodes and note.node != nodes[0]:
+            continue
+        message = note.message
+        if others := [node for node in dict.fromkeys(nodes) if node != note.node]:
+            message += f" (and similarly {join_with_conjunction(others, 'and')})"
+        merged.append(RunNote(note.code, message, note.node))
+    return merged

@@ -248,7 +248,7 @@ def list_missing_failovers(plan: Plan, visits: Sequence[RecordedEpisode]) -> lis
             Verdict.UNKNOWN,
             (_name_row(plan, visit),),
             _find_disturbance(plan, visit.header.name),
-            "the other nodes served no update",
+            "the other nodes accepted no write",
             visit.label,
             check="coverage",
             remedy=FAILOVER_REMEDY,

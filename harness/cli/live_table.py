@@ -11,6 +11,7 @@ from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.report.text.episode_table import (
     HEADINGS,
+    PARTLY_RUN,
     align_cells,
     describe_finding,
     describe_observation,
@@ -74,7 +75,7 @@ class LiveTable:
         else:
             for row in table.rows:
                 if row.name not in self._printed_rows:
-                    self._print_row(row, "some visits did not run")
+                    self._print_row(row, PARTLY_RUN)
             # A run that ends in an error has no table, although it has printed rows.
             without_row = list_episodes_not_run(table)
             if not_run := [name for name in without_row if name not in self._printed_rows]:

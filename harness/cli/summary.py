@@ -23,6 +23,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_exit_codes
 from weaklink.harness.base.log import is_quiet, is_verbose
+from weaklink.harness.base.run_notes import merge_node_notes
 from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.build.describe.plan_info import describe_system
 from weaklink.harness.cli.layout import (
@@ -92,7 +93,14 @@ _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "un
 MAX_ASSERTIONS_SHOWN = 10
 # The rows of evidence that a summary has without -v. A violation counts however little was tested.
 _ROWS_OF_VIOLATION = ("faults", "warning", "not checked")
-_ROWS_OF_NO_RESULT = (*_ROWS_OF_VIOLATION, "operations", "coverage", "excluded", "disabled")
+_ROWS_OF_NO_RESULT = (
+    *_ROWS_OF_VIOLATION,
+    "operations",
+    "errors",
+    "coverage",
+    "excluded",
+    "disabled",
+)
 _ROWS_OF_PASS = (*_ROWS_OF_NO_RESULT, "properties", "checks", "recovery", "outage")
 
 
@@ -149,7 +157,8 @@ def format_run_summary(
         body += _format_error(outcome.error, plan, has_verdicts=bool(outcome.results))
     system = describe_system(plan, outcome.driver)
     body += describe_seeded_bugs(plan, system, outcome.results)
-    body += [f"Note: {note}" for note in outcome.notes]
+    notes = outcome.notes if is_verbose() else merge_node_notes(outcome.notes)
+    body += [f"Note: {note}" for note in notes]
     replay = ""
     if outcome.replay and (is_verbose() or outcome.replay.status != ReplayStatus.IDENTICAL):
         replay = str(outcome.replay)

@@ -239,7 +239,7 @@ def _plan_failover_plots(
     ]
     for visit in find_episodes(history) if missing else ():
         if visit.outcome and visit.outcome.failover is FailoverOutcome.UNSERVED:
-            title = sanitize_line(f"The other nodes served no update during {visit.label}")
+            title = sanitize_line(f"The other nodes accepted no write during {visit.label}")
             describe = partial(describe_missing_failover, title, visit)
             draw = partial(_draw_incident, describe, run_dir, history)
             yield _PlannedPlot(title, FAILOVER_PLOT, draw, missing)

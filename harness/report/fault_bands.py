@@ -88,17 +88,13 @@ def _make_episode_band(episode: RecordedEpisode) -> FaultInterval:
     return FaultInterval(
         EPISODE_KIND,
         "",
-        sanitize_line(episode.title),
+        sanitize_line(f"{number}: {episode.label}"),
         episode.start,
         episode.end,
         ended=episode.outcome is not None,
         detail=sanitize_line(episode.header.name),
         number=str(number),
-        short_labels=(
-            f"{number}: {episode.label}",
-            f"{number}: {episode.header.name}",
-            f"{number}",
-        ),
+        short_labels=(f"{number}: {episode.header.name}", f"{number}"),
     )
 
 

@@ -316,7 +316,7 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         )
     if any(map(is_missing_failover, outcome.findings)):
         return FailureAttribution(
-            SYSTEM, "A majority of the nodes served no update. Look for the reason in their logs."
+            SYSTEM, "A majority of the nodes accepted no write. Look for the reason in their logs."
         )
     if check_name == "coverage":
         return FailureAttribution(
@@ -378,13 +378,13 @@ def find_ruled_out_causes(
     fault_starts = [event for event in nemesis_events(history) if event.is_start]
     if not fault_starts:
         if outcomes:
-            yield "No fault was injected."
+            yield "The nemesis injected no fault."
     elif (
         anomaly is not None
         and anomaly.proof.verified
         and anomaly.window[1] < fault_starts[0].invoked_at
     ):
-        yield "The anomaly occurred before the first fault began."
+        yield "The anomaly occurred before the nemesis injected its first fault."
     elif verdicts.get("faults-applied") == Verdict.VALID and all(
         event.state == "installed" for event in fault_starts
     ):
@@ -414,8 +414,8 @@ def find_ruled_out_causes(
     )
     suspicious_codes = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
     if is_harness_healthy and not any(note.code in suspicious_codes for note in notes):
-        stall = "time was simulated" if has_virtual_time else "the controller never stalled"
-        yield f"The harness shows no sign of a problem: no checker crashed, and {stall}."
+        stall = "time was simulated" if has_virtual_time else "the machine never stalled"
+        yield f"Weaklink shows no sign of a problem: no checker crashed, and {stall}."
     if is_reproduced:
         yield "The run is deterministic: a rerun with the same seed matched up to the failure."
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from weaklink.checker.proof.gaps import Gap
+from weaklink.harness.analysis.frequent_errors import FrequentError
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.analysis.performance import RunPerformance
 from weaklink.harness.analysis.role_changes import RoleChange
@@ -72,6 +73,7 @@ class RunEvidence(Struct, frozen=True):
 
     Attributes:
         operations: The outcomes of each operation, by name.
+        frequent_errors: The commonest error of each operation that often got one.
         faults: The faults that were applied.
         coverage: What was served during each episode or fault, if the check `coverage` applies.
         role_changes: The changes of roles and membership after the start-up, in time order.
@@ -103,3 +105,4 @@ class RunEvidence(Struct, frozen=True):
     disabled: tuple[DisabledCheck, ...] = ()
     gaps: tuple[Gap, ...] = ()
     performance: RunPerformance = RunPerformance()
+    frequent_errors: tuple[FrequentError, ...] = ()

@@ -243,9 +243,7 @@ def _describe_metrics(metrics: Mapping[str, Any], history: History) -> Iterator[
         yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {subject} refused")
     if stalled_s := metrics.get("stalled_s"):
         reason = "the process was suspended, or the machine was asleep or overloaded"
-        message = (
-            f"the controller stalled for {stalled_s} s ({reason}): all durations exclude this time"
-        )
+        message = f"Weaklink stalled for {stalled_s} s ({reason}): all durations exclude this time"
         yield RunNote(NoteCode.CONTROLLER_STALLED, message)
 
 

@@ -14,6 +14,7 @@ from weaklink.harness.base.text import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.interfaces.service_check import ServiceFailure
+from weaklink.nemesis.targets import RANKS
 
 # The `f` of the observations whose values are the structs below.
 EPISODE_START_F = "episode"
@@ -46,15 +47,10 @@ class EpisodeStart(Struct, frozen=True):
         return re.sub(r"-\d+$", "", self.name)
 
     @property
-    def position(self) -> str:
-        """A phrase such as "visit 7 of 24", without the total once the visits repeat."""
-        total = f" of {self.total}" if self.number <= self.total else ""
-        return f"visit {self.number}{total}"
-
-    @property
     def title(self) -> str:
-        """The position and the label, as far as they are known when the episode begins."""
-        return f"{self.position}: {_join_label(self.name, self.target)}"
+        """The progress of a test, such as "isolate leader (7 of 24)", as the episode begins."""
+        total = f" of {self.total}" if self.number <= self.total else ""  # The visits may repeat.
+        return f"{_join_label(self.name, self.target)} ({self.number}{total})"
 
 
 class FailoverOutcome(StrEnum):
@@ -148,14 +144,18 @@ class RecordedEpisode(Struct, frozen=True):
     def place(self) -> str:
         """The episode's target, and the node that it stood for, such as "leader (n2)"."""
         target = self.header.target
-        if self.outcome and len(self.outcome.nodes) == 1 and self.outcome.nodes[0] != target:
-            return f"{target} ({self.outcome.nodes[0]})"
+        is_rank = target.rpartition(".")[2] in RANKS  # Unlike a role, it tells a reader nothing.
+        if self.outcome is None:
+            return "" if is_rank else target
+        if len(self.outcome.nodes) == 1 and self.outcome.nodes[0] != target:
+            [node] = self.outcome.nodes
+            return node if is_rank else f"{target} ({node})"
         return target
 
     @property
     def title(self) -> str:
-        """The episode's position and label, such as "visit 7 of 24: isolate n2"."""
-        return f"{self.header.position}: {self.label}"
+        """The episode's name in a sentence, such as "the episode isolate n2"."""
+        return f"the episode {self.label}"
 
 
 class EpisodeTotals(Struct, frozen=True):
@@ -221,7 +221,7 @@ def find_origin(
 
 
 def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] = ()) -> str:
-    """Return a phrase such as "in visit 7 of 24: isolate n2", or "" before any episode.
+    """Return a phrase such as "in the episode isolate n2", or "" before any episode.
 
     It also names the episode to which `evidence` goes back, if any; see `find_origin`.
     """
@@ -235,12 +235,12 @@ def describe_episode_at(history: History, time: Nanos, evidence: Iterable[Call] 
         return ""
     origin = find_origin(episodes, time, evidence)
     if origin and origin.start < episode.start:
-        phrase += f", but goes back to {origin.title}"
+        phrase += f", but involves an operation from {origin.title}"
     return phrase
 
 
 def _join_label(name: str, place: str) -> str:
-    return name if place in ("", name) else f"{name} {place}"
+    return name if place in ("", "all", name) else f"{name} {place}"
 
 
 def _read_records(history: History, f: str, struct: type[_RecordT]) -> list[tuple[Nanos, _RecordT]]:

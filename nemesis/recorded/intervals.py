@@ -20,6 +20,7 @@ from weaklink.nemesis.catalog import (
     CUSTOM,
     IMPORTED,
     KILL,
+    PARTITION,
     STEP,
     FaultDuration,
     FaultKind,
@@ -35,6 +36,7 @@ from weaklink.nemesis.recorded.imported import (
     infer_fault_kinds,
     pair_other_faults,
 )
+from weaklink.nemesis.recorded.labels import FaultLabel, label_fault
 
 TENURE_KIND = "tenure"  # Not a fault: an interval in which a node was a leader, head or tail.
 EPISODE_KIND = "episode"  # Nor is this, which only plots use.
@@ -441,14 +443,16 @@ def _make_fault_interval(
         event.f,
         event.nodes,
     )
-    label = f"{interval.name} {event.description}".strip()
-    if interval.kind in (STEP.kind, CUSTOM.kind):  # Its description is a whole phrase.
-        label = event.description or label
+    label = FaultLabel(f"{interval.name} {event.description}".strip(), event.description)
+    if event.state:  # Otherwise another tool recorded it, or it never completed.
+        label = label_fault(
+            event.type, interval.name, event.description, event.nodes, has_groups=bool(event.groups)
+        )
     short_label = " ".join((interval.name, *event.nodes))
     return replace(
         interval,
-        label=label,
-        detail=event.description,
+        label=label.text,
+        detail=label.affected,
         short_labels=(short_label,),
         groups=event.groups,
         holds_for=event.holds_for,
@@ -628,4 +632,5 @@ def _describe_fault_start(fault: FaultInterval, now: Nanos) -> tuple[Nanos, str]
         return fault.onset, f"the request for {fault.label}"
     if fault.kind in (KILL.kind, STEP.kind, CUSTOM.kind):  # These labels name a moment already.
         return fault.start, fault.label
-    return fault.start, f"the start of {fault.label}"
+    article = "the " if fault.type is PARTITION else ""
+    return fault.start, f"the start of {article}{fault.label}"

@@ -364,11 +364,11 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
     label = f"{proof.name(write)} relied on the token {old_token} from {proof.name(old.acquire)}. "
     if earlier is new.acquire:
         newer_action = (
-            f"{format_process(earlier)} had {vocab.held_short_phrase} with token {new_token} "
+            f"{format_process(earlier)} had {vocab.held_phrase} with token {new_token} "
             f"since {vocab.format_position(earlier)}"
         )
         label += (
-            f"That turn was over once another client {vocab.acquired_phrase}, in "
+            f"That token was out of date once another client {vocab.acquired_phrase}, in "
             f"{proof.name(earlier)}, with the newer token {new_token}."
         )
         evidence = [old.acquire]
@@ -405,9 +405,12 @@ def explain_lost_session(
     )
     if end := tenure.session_end:
         proof.events.append(end)
-        proof.notes.append(
-            f"Each turn lasts only as long as the client's session, which the servers end if the "
-            f"client is silent for too long. At {format_time(end.time)}, "
-            f"{format_process(write)} learned that its session had {end.value}."
+        note = (
+            "The servers end the session of a client that is silent for too long, and its token "
+            f"is then out of date. At {format_time(end.time)}, {format_process(write)} learned "
+            f"that its session had {end.value}."
         )
+        if write.invoke.time < end.time < write.end_time:
+            note += f" By then it had begun {proof.name(write)}, which it did not cancel."
+        proof.notes.append(note)
     return proof.build(rule, message, exhibits=pauses)

@@ -320,5 +320,5 @@ class AnomalyTimeline:
             notes.append(f"These operations have no valid order{view.start_clause}.")
         if self._omitted_fault_count:
             omitted = pluralize(self._omitted_fault_count, "more fault")
-            notes.append(f"The run's page shows {omitted} in this period.")
+            notes.append(f"The report shows {omitted} in this period.")
         return notes

@@ -71,7 +71,7 @@ _MEANINGS = {
     _DISTURBED_STYLE: "isolated or paused",
     _DEAD_STYLE: "not running",
     ShapeStyle(_REQUEST_COLORS[True]): "a served request through the node",
-    ShapeStyle(_REQUEST_COLORS[False]): "an unserved request",
+    ShapeStyle(_REQUEST_COLORS[False]): "a request that failed or got no answer",
 }
 
 
@@ -116,7 +116,7 @@ class NodeTimeline:
             "more node": len(records.periods) - len(self._nodes),
         }
         self.notes += [
-            f"The run's page lists {pluralize(count, noun)}."
+            f"The report lists {pluralize(count, noun)}."
             for noun, count in omitted.items()
             if count
         ]

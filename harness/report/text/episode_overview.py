@@ -27,7 +27,7 @@ from weaklink.harness.results.headlines import capitalize_sentence
 from weaklink.harness.results.saved_table import get_runs_directory
 
 MARKS = {Verdict.VALID: "✓", Verdict.UNKNOWN: "?", Verdict.INVALID: "✗"}
-LEGEND = "✓ passed, ✗ failed, ? no verdict, - not tested. A time is that of the slowest visit."
+LEGEND = "✓ passed, ✗ failed, ? no verdict, - not tested. A time is the longest in its episode."
 
 
 class OverviewCell(Struct, frozen=True):

@@ -17,6 +17,7 @@ from weaklink.harness.results.episode_table import (
 
 HEADINGS = ("episode", *(promise.replace("-", " ") for promise in Promise))
 NOT_RUN = "not run"
+PARTLY_RUN = "only partly run"
 NOT_TESTED = "-"
 # Rows are printed before the later ones are known, so each column fits its usual symptoms.
 _CELL_WIDTHS = (12, 12, 8, 8, 8)
@@ -48,7 +49,7 @@ def describe_remarks(row: EpisodeRow, table: EpisodeTable) -> str:
     """Return why an episode tested less than it was meant to, or ""."""
     remarks = list(row.remarks)
     if row.name in table.unfinished:
-        remarks.append("some visits did not run")
+        remarks.append(PARTLY_RUN)
     return sanitize_line("; ".join(remarks))
 
 

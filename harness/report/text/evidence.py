@@ -15,6 +15,7 @@ from typing import Any
 from msgspec.structs import astuple
 
 from weaklink.checker.interface import Verdict
+from weaklink.harness.analysis.frequent_errors import FrequentError, find_frequent_errors
 from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
 from weaklink.harness.analysis.role_changes import RoleChange, find_role_changes
 from weaklink.harness.base.durations import format_duration
@@ -81,6 +82,7 @@ def collect_evidence(
         coverage = tabulate_faults(history, fault_groups)
     return RunEvidence(
         operations=count_operations(history, faults),
+        frequent_errors=find_frequent_errors(history),
         faults=tuple(fault for fault, _ in fault_groups),
         coverage=coverage,
         role_changes=find_role_changes(history, node_kinds),
@@ -116,7 +118,7 @@ def _describe_longest_outage(history: History, availability: Mapping[str, Any]) 
         return text
     middle = availability.get("longest_from_ns", 0) + availability["longest_ns"] // 2
     episode = find_episode_at(find_episodes(history), middle)
-    return f"{text} ({episode.title})" if episode else text
+    return f"{text}. That was in {episode.title}" if episode else text
 
 
 def _describe_failed_attempts(plan: Plan, history: History) -> dict[str, str]:
@@ -284,6 +286,7 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
             f"{name}: {_describe_counts(counts, has_faults=bool(faults))}"
             for name, counts in operations.items()
         ],
+        "errors": [_describe_frequent_error(error) for error in evidence.frequent_errors],
         "faults": fault_lines if faults or operations else [],
         "roles": describe_role_changes(evidence.role_changes, brief=brief),
         "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
@@ -294,6 +297,13 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
     return _clean_rows(rows) | describe_caveats(evidence)
 
 
+def _describe_frequent_error(error: FrequentError) -> str:
+    return (
+        f"{error.operation}: {error.unserved:,} of {error.sent:,} requests got an error or no "
+        f"answer, most often `{error.example}` ({pluralize(error.count, 'time')})"
+    )
+
+
 def _describe_unserved(counts: Mapping[str, int]) -> list[str]:
     if not counts:
         return []
@@ -302,9 +312,10 @@ def _describe_unserved(counts: Mapping[str, int]) -> list[str]:
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:
     """Describe only a run's longest outage, warnings, gaps, exclusions and disabled checks."""
+    outage = evidence.longest_outage
     return _clean_rows(
         {
-            "outage": [f"longest {evidence.longest_outage}"] if evidence.longest_outage else [],
+            "outage": [f"the longest lasted {outage}"] if outage else [],
             "warning": [f"{name}: {text}" for name, text in evidence.warnings.items()],
             "not checked": [str(gap) for gap in evidence.gaps],
             "excluded": describe_exclusions(evidence.coverage),

@@ -123,7 +123,8 @@ def describe_faults_near_violation(
     calls = index_calls(history, indexes) if anomaly else {}
     time = find_failure_time(anomaly, calls, check.findings, check.log_excerpts)
     all_faults = list_faults_until(history, history.end_time)
-    if not all_faults:
+    pauses = _list_client_pauses(anomaly)
+    if not (all_faults or pauses):
         return ()
     if time is None:
         return _describe_last_episode(history, all_faults)
@@ -133,13 +134,24 @@ def describe_faults_near_violation(
     text = "the anomaly is observed" if anomaly else "the violation begins"
     if episode := describe_episode_at(history, time, calls.values()):
         text += f" {sanitize_line(episode)}"
-    if not nearest:
+    if not (nearest or pauses):
         text += ", before any fault"
-    elif not episode and (idle_time := _measure_time_without_faults(all_faults, time)):
+    elif not (episode or pauses) and (idle_time := _measure_time_without_faults(all_faults, time)):
         text += f", {format_time(idle_time)} after the last fault ended"
     if anomaly and not episode and is_in_service_check(history, time):
         text += ", in the service check that follows the workload"
-    return _format_timeline(nearest, len(all_faults), time, text)
+    shown = sorted([*nearest, *pauses], key=lambda fault: fault.start)
+    return _format_timeline(shown, len(all_faults) + len(pauses), time, text)
+
+
+def _list_client_pauses(anomaly: Anomaly | None) -> list[ReportedFault]:
+    """Return the pauses in an anomaly's proof. They are faults, which the workload injects."""
+    periods = anomaly.proof.list_exhibits(ClientPeriod) if anomaly else ()
+    return [
+        ReportedFault(f"the workload pauses process {period.process}", period.start, period.end, "")
+        for period in periods
+        if period.is_pause
+    ]
 
 
 def _describe_last_episode(history: History, faults: Sequence[ReportedFault]) -> tuple[str, ...]:
@@ -251,7 +263,7 @@ def describe_cause(
     moments = moments or _list_failure_moments(anomaly, calls, time)
     faults = list_faults_until(history, end)
     lost_session = describe_lost_session(history, anomaly)
-    if lost_session and (not faults or _has_pause(anomaly)):
+    if lost_session and (not faults or _list_client_pauses(anomaly)):
         trigger = lost_session
     elif permission and (not faults or _measure_time_without_faults(faults, time)):
         trigger = "No fault was active at the time."
@@ -286,13 +298,7 @@ def _describe_spellings(anomaly: Anomaly | None, calls: Mapping[int, Call]) -> s
     names = [f"`{sanitize_line(name)}`" for name, _ in counts.most_common()]
     if not names:
         return ""
-    return f"The operations involved were spelled with {join_with_conjunction(names, 'and')}."
-
-
-def _has_pause(anomaly: Anomaly | None) -> bool:
-    return anomaly is not None and any(
-        period.is_pause for period in anomaly.proof.list_exhibits(ClientPeriod)
-    )
+    return f"The clients sent the operations involved with {join_with_conjunction(names, 'and')}."
 
 
 def describe_trigger(faults: Sequence[ReportedFault], moments: Sequence[Nanos]) -> str:

@@ -23,7 +23,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_time
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.file_markers import FileKind
-from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.base.run_notes import NoteCode, merge_node_notes
 from weaklink.harness.base.text import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.history.formatting import (
     format_call_interval,
@@ -256,7 +256,7 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
     latest_faults = prior_faults[-MAX_FAULTS:]
 
     run_description = f"{run.system.name}, plan {plan.name}, seed {plan.seed}, {run.system.driver}"
-    remarks = [*run.warnings, *map(str, run.notes)]
+    remarks = [*run.warnings, *map(str, merge_node_notes(run.notes))]
     logs, dumps = separate_stack_dumps(read_all_logs(run.directory))
     if additions.failure_logs is not None:
         logs, _ = separate_stack_dumps(additions.failure_logs)

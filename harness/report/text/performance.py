@@ -22,7 +22,7 @@ from weaklink.harness.report.text.evidence import MAX_BRIEF_OPERATIONS
 
 BASIS_LABELS = {
     ThroughputBasis.MEASURED: "live",
-    ThroughputBasis.BUSY_CONTROLLER: "live, limited by the controller's CPU",
+    ThroughputBasis.BUSY_CONTROLLER: "live, limited by Weaklink's CPU",
     ThroughputBasis.BUSY_MACHINE: "live, limited by the machine's CPUs",
     ThroughputBasis.SERVICE_TIMES: "simulated, with the plan's service times",
     ThroughputBasis.BANDWIDTH: "simulated, with the plan's bandwidth",

@@ -84,7 +84,7 @@ def test_lost_writes_are_first_shown_by_the_plot_of_the_replicas(
         box = plot.bounding_box()
         assert box["width"] >= 1000
         assert box["y"] < 400
-        assert "partition [n1]" in page.inner_text(".cause")
+        assert "partition of n1" in page.inner_text(".cause")
         plot.click()
         first_plot = page.locator("#tab-charts img:visible").first
         assert first_plot.get_attribute("src") == "anomalies/replica-elements.svg"

@@ -103,7 +103,7 @@ def test_store_without_writes_after_restart_fails_availability(
     result = run_until_conclusive(replace(plan, system=system, nodes=1, nemesis=(kill,)), tmp_path)
     available = result.results["availability"]
     assert available.verdict == "invalid"
-    assert "`write` of key" in (available.message or "")
+    assert "`write` request for key" in (available.message or "")
 
 
 def test_unmatched_log_healthcheck_is_reported(

@@ -219,8 +219,12 @@ def _describe_wrong_value(explanation: Explanation) -> str | None:
 def _describe_newer_state(history: History, op: Operation) -> str:
     if _is_delete(history, op):
         return "the key had been deleted"
-    verb = "read" if op.f in READ_OPS else "written"
-    return f"{formatting.format_value(_value_after(op))} had been {verb}"
+    value = _value_after(op)
+    if op.f not in READ_OPS:
+        return f"{formatting.format_value(value)} had been written"
+    if value is None:
+        return "another read had found the key empty"
+    return f"another read had returned the newer value {formatting.format_value(value)}"
 
 
 def _is_delete(history: History, op: Operation) -> bool:

@@ -328,7 +328,8 @@ class LiveCluster(ABC):
         for node, lag_s in tracker.measure_catch_ups().items():
             if lag_s >= MIN_REPORTED_LAG_S:
                 message = f"{node} was behind, and caught up after {lag_s:.1f} s"
-                self._catch_up_notes.setdefault(node, RunNote(NoteCode.REPLICA_CAUGHT_UP, message))
+                note = RunNote(NoteCode.REPLICA_CAUGHT_UP, message, node)
+                self._catch_up_notes.setdefault(node, note)
         return tracker.get_final_states()
 
     async def _fetch_final_states(self, nodes: Iterable[NodeId]) -> ReportedStates:

@@ -239,6 +239,7 @@ class AutoRestarter:
                 NoteCode.NODE_RESTARTED,
                 f"{node} exited {'with status 0' if is_clean else 'unexpectedly'} "
                 f"and was restarted {pluralize(count, 'time')}",
+                node,
             )
             for (node, is_clean), count in self._restarts.items()
         ]

@@ -181,7 +181,7 @@ def test_outage_within_a_slow_injection_is_attributed_to_it(state: str) -> None:
         [(8_000, "nemesis", "info", "shrink", {"fault": "membership", "state": state})],
     )
     data = run_checker(AvailabilityChecker(), history).data
-    assert data["longest_outage"] == "2 s, from 3.1 s, during membership leader"
+    assert data["longest_outage"] == "2 s, from 3.1 s, and began during the fault `membership`"
     if state == "installed":
         assert data["recovery"][0]["gap_at_start"] == {"write_ns": 2_000 * MS}
 
@@ -198,10 +198,13 @@ def test_outage_is_attributed_only_to_a_fault_whose_injection_had_begun() -> Non
         return run_checker(AvailabilityChecker(), history).data
 
     late = measure(invoked_at=2_999)
-    assert late["longest_outage"] == "4 s, from 1 s, without a fault; it began before kill n1"
+    assert late["longest_outage"] == (
+        "4 s, from 1 s, and began while no fault was active. "
+        "It continued during the fault `kill` on n1"
+    )
     assert late["recovery"][0]["gap_at_start"] == {"write_ns": 2_001 * MS}
     slow = measure(invoked_at=1_000)
-    assert slow["longest_outage"] == "4 s, from 1 s, during kill n1"
+    assert slow["longest_outage"] == "4 s, from 1 s, and began during the fault `kill` on n1"
     assert slow["recovery"][0]["gap_at_start"] == {"write_ns": 4_000 * MS}
 
 
@@ -240,5 +243,5 @@ def test_longest_outage_is_the_time_for_which_a_modeled_server_was_down(seeds: S
                     rows.append(ok_op(at, at + 1, process, f, 1))
         data = run_checker(AvailabilityChecker(), build_history(*rows)).data
         assert abs(data["longest_ns"] / MS - (end - start)) <= 51
-        assert "during kill n1" in data["longest_outage"]
+        assert "during the fault `kill` on n1" in data["longest_outage"]
         assert ("`write`" in data["longest_outage"]) == (affected == ["write"])

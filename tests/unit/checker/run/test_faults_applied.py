@@ -125,8 +125,8 @@ def test_fault_intervals_overlap_by_package_and_run_to_the_end() -> None:
     assert [
         (b.label, b.start // MS, b.end // MS, b.ended) for b in find_fault_intervals(history)
     ] == [
-        ("partition [n1] | [n2]", 1, 11, True),
-        ("partition [n1] | [n2]", 6, 21, True),
+        ("partition of n1 from the other nodes", 1, 11, True),
+        ("partition of n1 from the other nodes", 6, 21, True),
         ("kill", 16, 21, False),
     ]
 

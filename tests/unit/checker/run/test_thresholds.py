@@ -129,3 +129,16 @@ def test_set_that_is_read_only_at_the_end_needs_one_read(
     valid = Mock(spec=["name", "check"], check=lambda *_: CheckResult(Verdict.VALID))
     checker = ThresholdChecker(valid, Thresholds(**thresholds), ["elements"], ["n1"])
     assert run_checker(checker, history).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("checked", "observation"),
+    [(0, "Every `read` failed."), (4, "of the workload failed; only 4 of the service check")],
+)
+def test_operation_that_always_failed_agrees_with_the_count_of_successes(
+    checked: int, observation: str
+) -> None:
+    failures = [failed_op(i, i + 0.5, 0, "read", "status-500") for i in range(30)]
+    successes = [ok_op(50 + i, 50.5 + i, 0, "read", None) for i in range(checked)]
+    history = build_history(*failures, stage_row(40, RunStage.SERVICE_CHECK), *successes)
+    assert observation in check_thresholds(history).findings[0].remedy

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -85,9 +86,9 @@ def test_brief_table_has_a_bounded_size() -> None:
     ("time", "phrase"),
     [
         (5, ""),
-        (50, "in visit 1 of 3: crash n1"),
-        (105, "after visit 1 of 3: crash n1"),
-        (900, "in visit 3 of 3: pause n1"),
+        (50, "in the episode crash n1"),
+        (105, "after the episode crash n1"),
+        (900, "in the episode pause n1"),
     ],
 )
 def test_each_moment_has_its_episode(time: int, phrase: str) -> None:
@@ -102,8 +103,8 @@ def test_lost_write_also_names_the_episode_that_acknowledged_it(
     replaced = Call(Op(0, 0, 1, "invoke", "write", 0), Op(1, MS, 1, "ok", "write", 0))
     read = Call(Op(0, 0, 2, "invoke", "read", None), Op(1, 900 * MS, 2, "ok", "read", 0))
     phrase = describe_episode_at(HISTORY, 900 * MS, [replaced, write, read])
-    assert phrase.startswith("in visit 3 of 3: pause n1")
-    assert phrase.endswith("but goes back to visit 1 of 3: crash n1") == is_earlier
+    assert phrase.startswith("in the episode pause n1")
+    assert phrase.endswith("but involves an operation from the episode crash n1") == is_earlier
 
 
 def test_faults_of_episodes_share_the_rows_of_a_plot() -> None:
@@ -122,7 +123,7 @@ def test_key_of_a_chart_joins_the_visits_of_an_episode() -> None:
 def test_progress_follows_the_episodes_instead_of_the_time_limit() -> None:
     progress = RunProgress()
     progress.update([op for op in HISTORY.ops if op.time < 150 * MS])
-    assert progress.format_time_left(150 * MS, 30 * MS) == "visit 2 of 3: crash n2"
+    assert progress.format_time_left(150 * MS, 30 * MS) == "crash n2 (2 of 3)"
     assert progress.estimate_elapsed(150 * MS, 30 * MS) == 10 * MS
 
 
@@ -139,7 +140,7 @@ def test_every_report_names_the_episode_of_an_anomaly(
     files = [run / "failure.md", run / "report.html", run / "timeline.svg", plot]
     assert "Seen in:   isolate leader" in capsys.readouterr().out
     for path in files:
-        assert "visit 2 of 2: isolate leader" in path.read_text()
+        assert re.search("(episode|2:) isolate leader", path.read_text())
     rows = json.loads((run / "results.json").read_text())["evidence"]["coverage"]["rows"]
     assert [(row["name"], row["failover"]) for row in rows] == [
         ("slow", None),

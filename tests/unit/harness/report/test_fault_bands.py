@@ -33,7 +33,9 @@ def test_band_spans_from_start_completion_to_stop_completion(builder: Any) -> No
         "start-partition", 10 * MS, fault_value("partition", "installed", description="[n1] | [n2]")
     )
     builder.add_fault("stop-partition", 30 * MS, fault_value("partition", "healed"))
-    assert band_spans(builder.build_history()) == [("partition [n1] | [n2]", 11, 31, True)]
+    assert band_spans(builder.build_history()) == [
+        ("partition of n1 from the other nodes", 11, 31, True)
+    ]
 
 
 def test_unhealed_fault_lasts_to_end_of_history(builder: Any) -> None:
@@ -121,11 +123,11 @@ def test_an_operation_is_explained_by_the_fault_that_hit_its_node(builder: Any) 
     fault_bands = list_fault_bands(builder.build_history())
     assert (
         format_fault_context(fault_bands, 30 * MS, 41 * MS)
-        == "; 20 ms after the start of partition n1"
+        == "; 20 ms after the start of the partition n1"
     )
     assert (
         format_fault_context(fault_bands, 30 * MS, 41 * MS, node="n2")
-        == "; 30 ms after the start of partition n2"
+        == "; 30 ms after the start of the partition n2"
     )
 
 

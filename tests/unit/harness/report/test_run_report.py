@@ -202,7 +202,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
     for expected in (
         "Not linearizable · key 5",
         "Read by process 3 from n1 returned 4 at 12.353 s",
-        "partition [n1] | [n2 n3]",
+        "partition of n1 from the other nodes",
         "process 3 → n1",
         "write 7 ✓",
         "read → 4",

@@ -168,7 +168,10 @@ def test_disagreeing_reads_blame_the_one_with_the_older_value(
     (anomaly,) = check_invalid("register", *parts).anomalies
     assert build_history(*parts).ops[anomaly.proof.culprit].process == 11
     assert anomaly.description.startswith("read by process 11 through n2 returned 15 at ")
-    assert anomaly.headline.startswith("n2 returned 15 after 16 had been ")
+    newer = (
+        "16 had been written" if is_old_first else "another read had returned the newer value 16"
+    )
+    assert anomaly.headline == f"n2 returned 15 after {newer} (stale read)"
 
 
 def test_counter_says_how_many_increments_were_possible() -> None:
@@ -197,7 +200,7 @@ def test_lost_element_message_uses_the_times_of_its_add() -> None:
     )
     assert result.anomalies[0].message.endswith(
         "the first of them is 353; add 353 of key 1 was acknowledged through n2 at 10.1 s,"
-        " 1.1 s after the start of partition [n2] and 1.9 s before kill n2"
+        " 1.1 s after the start of the partition [n2] and 1.9 s before kill n2"
     )
 
 

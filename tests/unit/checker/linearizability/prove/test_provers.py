@@ -61,7 +61,10 @@ def test_stale_read_explanation_names_process_time_and_write() -> None:
 
 def test_active_fault_is_named() -> None:
     anomaly = first_anomaly(stale_read_history(fault_op(12_271, "start-partition", **PARTITION)))
-    assert anomaly.fault_context == "; 40 ms after the start of partition [n1] | [n2 n3]"
+    assert (
+        anomaly.fault_context
+        == "; 40 ms after the start of the partition of n1 from the other nodes"
+    )
     assert "partition" not in anomaly.description
     healed = fault_op(12_050, "stop-partition", fault="partition", state="healed")
     before = first_anomaly(
@@ -476,7 +479,8 @@ def test_concurrent_restart_is_named() -> None:
     )
     partition = fault_op(11_500, "start-partition", **PARTITION)
     assert first_anomaly(stale_read_history(kill, partition, restart)).message.endswith(
-        "; 811 ms after the start of partition [n1] | [n2 n3], 100 ms after the restart of n2"
+        "; 811 ms after the start of the partition of n1 from the other nodes, "
+        "100 ms after the restart of n2"
     )
 
 
@@ -498,7 +502,7 @@ def test_concurrent_epoch_change_is_named() -> None:
     )
     partition = fault_op(12_271, "start-partition", **PARTITION)
     assert first_anomaly(stale_read_history(first, second, partition)).message.endswith(
-        "; 40 ms after the start of partition [n1] | [n2 n3], "
+        "; 40 ms after the start of the partition of n1 from the other nodes, "
         "262 ms after n2 became head in epoch 4"
     )
 

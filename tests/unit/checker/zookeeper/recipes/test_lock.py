@@ -106,7 +106,7 @@ def test_stale_write_before_newer_write_is_valid_with_fencing():
 def test_stale_write_after_new_holder_is_invalid_without_fencing():
     result = check_lock(build_history(*STALE_WRITE_FIRST), fencing=False)
     assert result.verdict == "invalid"
-    assert "process 1 had held it with token 1:8 since zxid 1:8" in result.message
+    assert "process 1 had held the lock with token 1:8 since zxid 1:8" in result.message
 
 
 def test_writes_are_ordered_by_zxid_not_response_time():

@@ -86,7 +86,7 @@ def test_difference_after_an_episode_names_the_replica(tmp_path: Path) -> None:
     name, text = draw_failure(tmp_path, make_plan("deaf", "n3", nemesis=[episode]))
     assert name == "replica-states"
     assert "n3 ended with other data than n1 and n2" in text
-    assert "found after visit 1 of 1: crash n3" in text and "absent" in text
+    assert "found after the episode crash n3" in text and "absent" in text
 
 
 @pytest.mark.slow

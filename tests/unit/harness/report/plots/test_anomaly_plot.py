@@ -86,7 +86,7 @@ def test_plot_has_the_proof_and_its_fault_but_no_bystander(tmp_path: Path) -> No
         "C: read → 4",
     }
     assert not any("→ 7" in text or "write 9" in text or "process 10" in text for text in texts)
-    assert "partition [n1] | [n2 n3]" in texts
+    assert "partition of n1 from the other nodes" in texts
     # The evidence of the inferred order is next to its arrow, as well as on the timeline.
     assert texts.count("A: write 4 ✓") == 2
     for kind in ("rt", "rw"):  # Once at the arrow, and once in the legend.

@@ -342,7 +342,7 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
         "confirmed to have taken effect",
         "without the rest of the history",
         "No node exited",
-        "The harness shows no",
+        "Weaklink shows no",
     )
     assert all(claim in ruled_out(True, Verdict.VALID) for claim in claims)
     assert not any(claim in ruled_out(None, Verdict.UNKNOWN) for claim in claims)
