@@ -49,7 +49,7 @@ from weaklink.systems import get_system_traits
 MAX_NODES = 9
 REQUEST_TIMEOUT = "3s"  # Interactive use allows a longer wait than a test.
 USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
-    "program": f"PLAN.yaml (see {locate_page('docs/test-your-store.md')})",
+    "program": f"PLAN.yaml (see {locate_page('docs/first-plan.md')})",
     "maelstrom": "maelstrom --set system.bin=./node",
 }
 
