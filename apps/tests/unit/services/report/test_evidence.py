@@ -53,13 +53,13 @@ def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
     evidence = collect_evidence(plan, history, outcomes)
     assert evidence.operations == {"order": OperationCounts(3, 1, 1, 1, 2)}
     assert evidence.faults == (
-        FaultCount("partition", "api1<->api2", 1, ("[n1] | [n2]",)),
+        FaultCount("partition", "api1<->api2", 1, ("n1",)),
         FaultCount("kill", "api", 2, ("api1", "api2")),
     )
     assert (evidence.recovery_ns, evidence.warnings) == (7, {"availability": "late"})
     assert format_checks(outcomes, evidence) == [
         "operations  order: 3 ok (1 during faults), 1 failed, 1 unknown",
-        "faults      partition api1<->api2 x1: [n1] | [n2]",
+        "faults      partition api1<->api2 x1: n1",
         "            kill api x2: api1; api2",
         "properties  no debt: evaluated 14 times",
         "recovery    after 7 s",
