@@ -60,11 +60,8 @@ REVIEW_REASON = "listed for review, because it shows no harm"
 SESSION_ID_FILE = "session-id"  # In the directory of a run, if its session has an ID.
 UNFINISHED = -1  # The exit code of a run that has no results.
 
-SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
-MAX_SESSION_LENGTH = timedelta(hours=20)  # A single campaign may exceed this.
-# See _is_in_earlier_session.
-MIN_LOOPED_CAMPAIGN_LENGTH = timedelta(minutes=10)
-MAX_LOOP_GAP = timedelta(minutes=1)
+# Longer than a working day or a night's job, and shorter than the pause between two of those.
+SESSION_LENGTH = timedelta(hours=12)
 
 AwareDatetime = Annotated[datetime, Meta(tz=True)]
 
@@ -450,9 +447,9 @@ def group_into_sessions(
 ) -> list[RunTally]:
     """Group campaigns and single runs into test sessions, and return their statistics.
 
-    A session, such as one nightly CI job, consists of runs that are close in time. A new session
-    begins after an idle period of SESSION_GAP, or when a campaign is run again. The result has one
-    entry for each session, oldest first.
+    A session is the runs that share an ID, such as those of one nightly CI job. Without an ID, it
+    covers SESSION_LENGTH and has each search only once, because a user who repeats a search wants
+    to see what has changed. The result has one entry for each session, oldest first.
 
     Runs are grouped from newest to oldest. This keeps the latest session whole, whatever ran in the
     hours before it. Runs with the session ID `current_id` are the newest, whatever their times.
@@ -486,31 +483,19 @@ def group_into_sessions(
 def _is_in_earlier_session(
     tally: RunTally, session: Sequence[RunTally], *, is_repeat: bool
 ) -> bool:
-    """Return whether the runs in `tally` are too old to join the test session.
+    """Return whether the runs in `tally` are too old to join a session.
 
-    A test session is a group of runs that are close in time, such as one nightly CI job. `session`
-    lists the session's campaigns so far, latest first. `tally` is excluded if a long pause followed
-    it, or if the session would become too long.
-
-    `is_repeat` means that `session` already has a rerun of the same campaign. A rerun also starts a
-    new session, because the user wants to see what has changed. That rule does not apply to
-    campaigns that overlap, or to long campaigns that a script runs in a loop.
-
-    Runs that have a session ID need none of these rules.
+    `session` lists the session's commands so far, latest first. `is_repeat` means that one of them
+    is the same search as `tally`. Commands that ran at the same time are never separated, and
+    SESSION_LENGTH counts back from the start of the latest, which may be of any length.
     """
     if tally.session_id:
         for later in session:
             if later.session_id:
                 return later.session_id != tally.session_id
-    gap = session[-1].started - tally.ended
-    if gap < timedelta(0):
+    if tally.ended > session[-1].started:
         return False
-    is_loop = gap < MAX_LOOP_GAP and tally.ended - tally.started >= MIN_LOOPED_CAMPAIGN_LENGTH
-    return (
-        gap >= SESSION_GAP
-        or session[0].ended - tally.started > MAX_SESSION_LENGTH
-        or (is_repeat and not is_loop)
-    )
+    return is_repeat or session[0].started - tally.ended >= SESSION_LENGTH
 
 
 def group_into_tests(

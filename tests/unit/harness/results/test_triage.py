@@ -209,11 +209,13 @@ def test_failure_is_unresolved_while_its_example_fails_differently(tmp_path: Pat
         ([(0, "a", "chaos", 0.4), (1, "b", "chaos", 1), (7, "a", "fuzz", 1)], [3]),  # Overnight.
         ([(0, "a", "chaos 1/2", 0.01), (0.02, "a", "chaos 2/2", 0.01)], [2]),
         ([(0, "a", "chaos", 0.1), (0.05, "a", "chaos", 0.1)], [2]),  # Concurrent.
-        ([(hour, "a", "chaos", 0.999) for hour in range(6)], [6]),  # A shell loop.
-        ([(hour, "a", "chaos", 0.999) for hour in range(26)], [6, 20]),  # An endless loop.
+        ([(0, "a", "chaos", 0.02), (0.02, "a", "fuzz", 0.02)], [2]),
+        ([(0, "a", "chaos", 30), (30, "a", "fuzz", 30)], [2]),  # A search may have any length.
+        ([(hour, "a", "chaos", 0.999) for hour in range(3)], [1, 1, 1]),  # A shell loop.
         ([(hour / 50, "a", "chaos", 0.0199) for hour in range(3)], [1, 1, 1]),  # Short reruns.
-        ([(0, "a", "chaos", 1), (1.5, "a", "chaos", 1)], [1, 1]),
-        ([(0, "a", "chaos", 1), (12, "b", "chaos", 1)], [1, 1]),
+        ([(0, "a", "chaos", 1), (12.9, "b", "chaos", 1)], [2]),
+        ([(0, "a", "chaos", 1), (13, "b", "chaos", 1)], [1, 1]),
+        ([(5 * step, f"p{step}", "chaos", 1) for step in range(6)], [3, 3]),  # No long pause.
         ([(-5, "b", "chaos", 0.1), (0, "a", "chaos", 1), (1, "b", "chaos", 1)], [1, 2]),
     ],
 )
