@@ -52,9 +52,11 @@ _EXPECTED_OF_RANDOM_PLANS = frozenset(
 def find_plans_not_run(plans: Sequence[Plan], indexes: Collection[int]) -> Iterator[Gap]:
     """Yield a gap for the plans at `indexes`, which is accepted only if they all accept it."""
     if missed := [plans[index] for index in sorted(indexes)]:
-        names = ", ".join(
-            f"{plan.name} ({format_cell(plan.cell_labels)})" if plan.cell else plan.name
-            for plan in missed
+        names = join_truncated(
+            [
+                f"{plan.name} ({format_cell(plan.cell_labels)})" if plan.cell else plan.name
+                for plan in missed
+            ]
         )
         alternative = "name fewer plans"
         if may_declare_guarantees(str(missed[0].path)):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import chain, combinations
 
 from msgspec.structs import replace
@@ -136,7 +136,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._standard_tests = StandardTests([run.plan for run in opening if run.kind is STANDARD])
         self._has_default_time = options.has_default_time
         if self._has_default_time:
-            self.min_runs = max(1, len(opening))
+            self.min_runs = max(1, self._count_required_runs(required_seeds.values()))
         self._evidence = CampaignEvidence()
         self._verdicts = list(map(BasePlanVerdicts, self.plans))
         self._traffic: dict[str, TrafficSource] = {}
@@ -160,6 +160,16 @@ class _FuzzSource(CaseSource[CampaignResult]):
         start = self._first_seed + seeds_until_full_round
         seeds = self._executor.select_shard(range(self._first_seed, start + size))
         return {choose_base_index(self.plans, seed): seed for seed in seeds if seed >= start}
+
+    def _count_required_runs(self, required_seeds: Collection[int]) -> int:
+        """Return how many runs start even if the default time is up.
+
+        Simulated runs are short, so each base plan gets one, however slow the machine is.
+        """
+        if not all(plan.driver.is_simulated for plan in self.plans):
+            return len(self._scheduler.opening)
+        seeds = range(self._first_seed, max(required_seeds, default=0) + 1)
+        return len(list(self._executor.select_shard(seeds)))
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         plans = self.plans

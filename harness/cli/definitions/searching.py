@@ -97,6 +97,7 @@ def accept(
     metavar="DURATION",
     help="Total time to search, such as 90s or 30m. Default: 10m for the name of a database or an "
     "adapter, and otherwise 60s, after the standard test with which a live search begins. "
+    "By default, a simulated search also continues until each plan has run. "
     "Shrinking a failure of real programs can take as long again.",
 )
 @fail_fast_option

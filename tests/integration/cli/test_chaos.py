@@ -14,6 +14,7 @@ from xml.etree import ElementTree as xml
 import pytest
 from msgspec.structs import replace
 
+from weaklink.checker.proof.gaps import GapCode
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
@@ -25,6 +26,9 @@ from weaklink.harness.results.run_result import RunResult
 from weaklink.harness.results.triage import load_triage
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.search import campaign
+from weaklink.harness.search.api import build_options
+from weaklink.harness.search.events import run_search
+from weaklink.harness.search.fuzz import fuzz_search
 
 PLAN = (
     "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 30\n"
@@ -205,6 +209,21 @@ def test_failure_is_reported_when_results_cannot_be_saved(
     captured = capsys.readouterr()
     assert "\nnew: " in captured.out and "  Reproduce: weaklink run split.yaml" in captured.out
     assert "these runs are not counted" in caplog.text
+
+
+@pytest.mark.parametrize("seed", [None, 4])
+@pytest.mark.parametrize("has_default_time", [True, False])
+def test_default_time_lets_each_simulated_plan_run_on_a_slow_machine(
+    has_default_time: bool, seed: int | None
+) -> None:
+    names = [f"{name}.yaml" for name in "abc"]
+    for name in names:
+        Path(name).write_text(PLAN)
+    options = replace(
+        build_options((), "1ms", seed, 1, Path("results")), has_default_time=has_default_time
+    )
+    result = run_search(fuzz_search(names, options), lambda event: None)
+    assert (GapCode.PLANS_NOT_RUN in {gap.code for gap in result.gaps}) != has_default_time
 
 
 def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
