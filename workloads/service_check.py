@@ -4,6 +4,11 @@ A random workload has no known answers: under contention, a rejected lock or an 
 right or wrong. This check sends one request at a time to an otherwise idle system, so each must
 succeed. It only records what happened; `checker/run/recovery.py` gives the verdict. The rules are
 in docs/recovery.md.
+
+After the healing, rounds repeat until enough have passed in a row, or for STREAK_TIME. They cover
+new keys, and keys that the run used, which are overwritten only after the final reads. A check that
+ends in timeouts gets one patient attempt, and then one round with new clients, which tells a stuck
+client from a stuck server.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Check that a run tested the system during its faults and episodes.
 
-docs/verdicts.md states the rules.
+docs/verdicts.md lists the gaps. Nothing needs to succeed during a kind of fault that always left no
+majority, and no update during one that always hit half of the nodes, or left a majority for less
+than a second. A plan that expects a violation needs to cover only enough to show it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Recognize environment variables that point at a server or a database file outside a run."""
+"""Recognize environment variables that point at a server or a database file outside a run.
+
+A server is named by a URL, a host, a port or a connection string. A database file is outside if its
+path is absolute or leaves the working directory. Variables about incoming requests, such as
+ALLOWED_HOSTS and PORT, point at neither.
+"""
 
 from __future__ import annotations
 

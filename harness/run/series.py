@@ -3,6 +3,11 @@
 A run ends after its first failed visit, so that its history has one problem, and later faults can
 neither repair nor hide it. The test then continues with a new run on a fresh cluster. So it does
 around a visit that stops nodes for good.
+
+A test waits in full only once. After a violation for lack of a recovery, a failover, agreeing
+replicas or a checkpoint's update, the same wait gets only `choose_short_wait`, and an episode that
+fails that way omits its further visits. Another error gets the full wait. An accepted failure
+shortens nothing, because the test may still pass.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Wait for a system to serve without the nodes that faults have taken out, and measure that."""
+"""Wait for a system to serve without the nodes that faults have taken out, and measure that.
+
+A failover is expected unless half of the nodes are out, the system declares that it has none, or
+the plan sets `min_ok_ops_during_faults` to 0. It gets SERVICE_TIMEOUT or a longer `recovery_time`,
+and at least START_TIMEOUT if the other nodes have just restarted. Where none is expected, the wait
+is brief, and its end is no failure.
+"""
 
 from __future__ import annotations
 
