@@ -8,17 +8,13 @@ system:
     --port={client} --skip-grant-tables --skip-networking=0 --innodb-flush-log-at-trx-commit=2"]
   timeout: 3s
   client:
-    sql:
-      url: mysql://root@{address}:{client}/mysql
-      setup: create table if not exists weaklink (k int primary key, v int) engine=InnoDB
-      read: select v from weaklink where k = {key}
-      write: replace into weaklink values ({key}, {value})
+    sql: {url: "mysql://root@{address}:{client}/mysql"}
 driver: live
 nodes: 1
-workload: {name: register, keys: 3}
+workload: set
 nemesis:
   - {fault: lose-unsynced, targets: n1, at: 3s, duration: 500ms, every: 6s}
 time_limit: 16s
 concurrency: 5
 rate: 50
-expect: {linearizable: invalid}
+expect: {lost-writes: invalid, fresh-reads: invalid}
