@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.clocks import vdso_clock
 from weaklink.harness.drivers.live.clocks.clocks_and_timers import write_clock_fault
@@ -21,6 +22,7 @@ from weaklink.harness.drivers.live.clocks.faketime import (
     prepare_faketime,
     read_clock_stats,
 )
+from weaklink.harness.drivers.live.native import native_build
 from weaklink.harness.drivers.live.native.native_build import ensure_built
 
 needs_cc = pytest.mark.skipif(
@@ -166,6 +168,19 @@ def test_library_is_never_loaded_from_path_writable_by_others(
         InfrastructureError, match=r"reuseport\.c cannot be built: neither .* can write to"
     ):
         ensure_built("reuseport.c", shared=True)
+
+
+def test_compiler_that_hangs_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    compiler = tmp_path / "cc"
+    compiler.write_text("#!/bin/sh\nexec sleep 600\n")
+    compiler.chmod(0o755)
+    (tmp_path / "empty.c").touch()
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(native_build, "which", lambda _: str(compiler))
+    monkeypatch.setattr(native_build, "BUILD_TIMEOUT_S", 0.01)
+    with pytest.raises(InfrastructureError, match="`cc` did not finish") as caught:
+        ensure_built(tmp_path / "empty.c")
+    assert caught.value.code == ErrorCode.BUILD_FAILED
 
 
 def test_missing_compiler_error_has_install_hint(

@@ -29,7 +29,8 @@ from weaklink.harness.drivers.live.platforms.capability_probe import which
 from weaklink.harness.drivers.live.platforms.ssh.bootstrap import cache_directory
 
 SOURCE_DIR = Path(__file__).parent
-BUILD_TIMEOUT_S = 60.0
+# A build takes a few CPU seconds, but a timeout would change the disk backend on a busy machine.
+BUILD_TIMEOUT_S = 300.0
 # Package managers rewrite this file whenever they install or update a shared library.
 LIBRARY_INDEX = Path("/etc/ld.so.cache")
 
@@ -43,7 +44,7 @@ def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence
         packages: The pkg-config packages to compile and link with.
 
     Raises:
-        InfrastructureError: If a dependency is missing or the compilation fails.
+        InfrastructureError: If a dependency is missing, or the compilation fails or times out.
     """
     path = SOURCE_DIR / source
     if sys.platform != "linux":
@@ -55,6 +56,12 @@ def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence
     except OSError as error:
         raise InfrastructureError(
             f"{path.name} cannot be built: {error}", code=ErrorCode.BUILD_FAILED, errno=error.errno
+        ) from None
+    except subprocess.TimeoutExpired as error:
+        raise InfrastructureError(
+            f"{path.name} cannot be built: `{Path(error.cmd[0]).name}` did not finish within "
+            f"{error.timeout:g} s. Try again when the machine is less busy",
+            code=ErrorCode.BUILD_FAILED,
         ) from None
 
 
