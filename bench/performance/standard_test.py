@@ -80,10 +80,10 @@ def count_own_samples(lines: Iterable[str], server: str) -> Counter[str]:
     return counts
 
 
-def measure_run(weaklink: Path, directory: Path, nodes: int, seed: int) -> Measurement:
+def measure_run(weaklink: Path, directory: Path, settings: Sequence[str], seed: int) -> Measurement:
     """Test the server that was built in `directory`. Exit unless the test passes."""
     system = yaml.safe_load((directory / PLAN).read_text())["system"]
-    arguments = ["run", PLAN, "--seed", str(seed), "--set", f"nodes={nodes}"]
+    arguments = ["run", PLAN, "--seed", str(seed), *(f"--set={setting}" for setting in settings)]
     if role_command := system["role"].get("command"):
         link = directory / ROLE_PROGRAM
         link.unlink(missing_ok=True)
@@ -123,7 +123,9 @@ def main() -> None:
     parser.add_argument("--baseline", type=Path, help="another checkout, with its own .venv")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--repeats", type=int, default=1)
+    parser.add_argument("--disk-backend", default="auto")
     args = parser.parse_args()
+    settings = [f"nodes={args.nodes}", f"driver_options.disk_backend={args.disk_backend}"]
     versions = {"new": WEAKLINK}
     if args.baseline:
         versions = {"old": args.baseline.absolute() / ".venv/bin/weaklink", **versions}
@@ -134,7 +136,7 @@ def main() -> None:
             directory = build_server(load_server(server), None, Path(scratch))
             for seed in range(1, args.repeats + 1):
                 for version, weaklink in versions.items():
-                    measurement = measure_run(weaklink, directory, args.nodes, seed)
+                    measurement = measure_run(weaklink, directory, settings, seed)
                     runs[version].append(measurement)
                     print(f"{server}, {version}: {measurement.describe()}", flush=True)
         if args.baseline:
