@@ -58,6 +58,7 @@ class NodeDisk:
 
     def __init__(self, node_dir: Path, backend: str) -> None:
         self.node_dir = str(node_dir)
+        self.backend = backend
         self.data_dir = node_dir / "data"
         self._mount = FuseDiskMount(node_dir) if backend == "fuse" else None
         if self._mount:

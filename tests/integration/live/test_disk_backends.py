@@ -12,7 +12,7 @@ import pytest
 from tests.support.disk_backends import BACKENDS, NodeDisk, NodeProgram
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.drivers.live.disks import io_errors
+from weaklink.harness.drivers.live.disks import disk_log, io_errors
 from weaklink.harness.drivers.live.disks.wal import set_disk_full, set_sync_delay
 
 pytestmark = pytest.mark.live
@@ -180,3 +180,60 @@ def make_random_calls(disk: NodeDisk, program: NodeProgram, seed: int) -> bytes:
             dirty_pages.clear()
     assert (disk.data_dir / str(seed)).read_bytes() == cached
     return bytes(stored)
+
+
+# Each changes the file `name`, which is open as `fd`.
+CHANGES = (
+    "os.pwrite({fd}, {data}, {offset})",
+    "os.pwritev({fd}, [{data}, {data}], {offset})",
+    "os.pwritev({fd}, [{data}], {offset}, os.RWF_APPEND)",
+    "os.lseek({fd}, {offset}, 0), os.write({fd}, {data})",
+    "os.write(os.open('{name}', os.O_WRONLY | os.O_APPEND), {data})",
+    "os.pwrite(os.open('{name}', os.O_WRONLY | os.O_DSYNC), {data}, {offset})",
+    "os.pwrite(os.open('{name}', os.O_WRONLY | os.O_TRUNC), {data}, {offset})",
+    "os.ftruncate({fd}, {offset})",
+    "os.pwrite({fd}, {data}, 0), os.truncate('{name}', 0), os.truncate('{name}', 300_000)",
+    "(t := threading.Thread(target=os.pwrite, args=({fd}, {data}, {offset}))).start(), t.join()",
+)
+
+
+def test_sync_stores_every_kind_of_change(disk: NodeDisk, seeds: Seeds) -> None:
+    synced = {}
+    with disk.start() as program:
+        for seed in seeds(30):
+            rng = Random(seed)
+            name = str(seed)
+            fd = program.open(name)
+            for _ in range(8):
+                for change in rng.choices(CHANGES, k=rng.randrange(3)):
+                    data = f"{rng.randbytes(1)!r} * {rng.choice((1, 100, 3 * PAGE))}"
+                    offset = rng.randrange(50 * PAGE)
+                    program.call(change.format(name=name, fd=fd, data=data, offset=offset))
+                assert program.call(f"os.fsync({fd})") == "None"
+            synced[name] = (disk.data_dir / name).read_bytes()
+            program.call(f"os.pwrite({fd}, b'lost', 0)")
+    assert disk.power_fail() == synced
+
+
+@pytest.mark.parametrize(
+    ("move", "refused"),
+    [
+        ("os.rename('../outside', 'new')", "rename"),
+        ("os.rename('inside', 'new', dst_dir_fd=os.open('..', os.O_RDONLY))", "rename"),
+        ("os.link('../outside', os.path.abspath('new'))", "link"),
+        ("os.rename('inside', 'new')", ""),
+        ("os.rename('../outside', '../new')", ""),
+    ],
+)
+def test_move_across_the_data_directory_works_or_is_named(
+    disk: NodeDisk, move: str, refused: str
+) -> None:
+    with disk.start() as program:
+        program.open("inside")
+        program.open("../outside")
+        result = program.call(move)
+    refusals = disk_log.read_records(disk.node_dir, disk_log.REFUSED)
+    if refused and disk.backend == "fuse":
+        assert result == "EXDEV" and [call.split()[0] for call in refusals] == [refused]
+    else:
+        assert (result, refusals) == ("None", [])

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.disk_backends import NodeDisk
-from weaklink.harness.drivers.live.disks import disk_log, syscalls
+from weaklink.harness.drivers.live.disks import disk_log, seccomp, syscalls
+from weaklink.harness.drivers.live.disks.synced_copies import SyncedCopies
 from weaklink.harness.drivers.live.processes import libc
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("power failures (databases)")]
@@ -18,6 +19,7 @@ pytestmark = [pytest.mark.live, pytest.mark.needs("power failures (databases)")]
 PR_SET_DUMPABLE = 4
 PR_CAPBSET_DROP = 24
 CAP_SYS_PTRACE = 19
+LARGE_FILE_BYTES = 1 << 22
 
 WRITE_FILES_SOURCE = """
 import os
@@ -131,3 +133,37 @@ def test_io_uring_is_refused_by_name(tmp_path: Path) -> None:
         answer = program.call("libc.syscall(425, 1, None), errno.errorcode[ctypes.get_errno()]")
     assert answer == "(-1, 'ENOSYS')"
     assert disk_log.read_records(disk.node_dir, disk_log.REFUSED) == ["io_uring_setup"]
+
+
+def count_written_bytes() -> int:
+    """Return how much this thread has written."""
+    return int(seccomp.read_field("/proc/thread-self/io", "wchar"))
+
+
+def test_sync_copies_only_what_has_changed(tmp_path: Path) -> None:
+    (tmp_path / "copies").mkdir()
+    copies = SyncedCopies(tmp_path / "copies")
+    with (tmp_path / "log").open("w+b", buffering=0) as file:
+        file.write(b"." * LARGE_FILE_BYTES)
+        for _ in range(2):  # The copy and its spare.
+            copies.store_file(file.fileno(), [])
+        before = count_written_bytes()
+        for offset in range(10):
+            os.pwrite(file.fileno(), b"x", offset)
+            copies.store_file(file.fileno(), [range(offset, offset + 1)])
+    assert count_written_bytes() - before < LARGE_FILE_BYTES
+    copy = copies.locate((tmp_path / "log").stat().st_ino)
+    assert copy.read_bytes() == b"x" * 10 + b"." * (LARGE_FILE_BYTES - 10)
+
+
+def test_sync_covers_what_another_process_wrote(tmp_path: Path) -> None:
+    disk = NodeDisk(tmp_path, "syscalls")
+    log = disk.data_dir / "log"
+    with disk.start() as program:
+        fd = program.open("log")
+        program.call(f"os.write({fd}, b'aaaa'), [os.fsync({fd}) for _ in range(3)]")
+        changed_at = log.stat().st_ctime_ns
+        while log.stat().st_ctime_ns == changed_at:  # Timestamps can be coarse.
+            log.write_bytes(b"bbbb")
+        program.call(f"os.pwrite({fd}, b'c', 0), os.fsync({fd})")
+    assert disk.power_fail() == {"log": b"cbbb"}

@@ -1,7 +1,7 @@
 """Find out what an intercepted system call is about to do to which files.
 
-Only `io_submit` needs the caller's memory, which Yama lets only its ancestors read. The rest needs
-its descriptors and mappings. PermissionError says that they cannot be inspected.
+Only `io_submit` and paths need the caller's memory, which Yama lets only its ancestors read. The
+rest needs its descriptors and mappings. PermissionError says that they cannot be inspected.
 """
 
 from __future__ import annotations
@@ -17,12 +17,16 @@ from typing import NamedTuple
 
 from weaklink.harness.drivers.live.disks import seccomp
 from weaklink.harness.drivers.live.disks.seccomp import InterceptedCall
-from weaklink.harness.drivers.live.disks.seccomp_filter import FILE_SYNCS, WRITTEN_FD_INDEX
+from weaklink.harness.drivers.live.disks.seccomp_filter import (
+    FILE_SYNCS,
+    NAMING_CALLS,
+    WRITTEN_FD_INDEX,
+)
+from weaklink.harness.drivers.live.disks.sparse_files import END_OF_FILE, WHOLE_FILE
 
-END_OF_FILE = 1 << 63
-WHOLE_FILE = range(END_OF_FILE)
 CURRENT_POSITION = (1 << 64) - 1  # The offset -1 of `pwritev2`.
 SYNC_WRITE_FLAGS = 0x2 | 0x4  # RWF_DSYNC and RWF_SYNC.
+RWF_NOAPPEND = 0x20
 # The fields `aio_rw_flags`, `aio_lio_opcode`, `aio_fildes` and `aio_offset` of a struct iocb.
 AIO_REQUEST = struct.Struct("=12xIH2xI16xq")
 AIO_WRITES = (1, 8)  # IOCB_CMD_PWRITE and IOCB_CMD_PWRITEV.
@@ -60,6 +64,13 @@ class FileAccess(NamedTuple):
     fd: int | None = None
 
 
+class Descriptor(NamedTuple):
+    """The offset of a caller's descriptor, and the flags with which it is open."""
+
+    position: int
+    flags: int
+
+
 def list_accesses(call: InterceptedCall, device: int) -> list[FileAccess]:
     """Return the effects of a call on the regular files of one file system."""
     if call.name == "msync":
@@ -75,7 +86,7 @@ def list_accesses(call: InterceptedCall, device: int) -> list[FileAccess]:
     if call.name in WRITTEN_FD_INDEX:
         return _decode_write(call, access)
     if call.name == "mmap":
-        is_writable = _read_open_flags(access) & os.O_ACCMODE == os.O_RDWR
+        is_writable = _read_descriptor(access).flags & os.O_ACCMODE == os.O_RDWR
         span = WHOLE_FILE if call.args[2] & mmap.PROT_WRITE else range(0)  # Until `mprotect`.
         return [access._replace(effect=Effect.MAP, span=span)] if is_writable else []
     if call.name == "fallocate":
@@ -95,6 +106,15 @@ def is_on_devices(call: InterceptedCall, *devices: int) -> bool:
         return True
 
 
+def find_devices_of_names(call: InterceptedCall) -> set[int]:
+    """Return the file systems of the old and the new name of a rename or a link."""
+    devices = set()
+    for directory_index, path_index in NAMING_CALLS[call.name]:
+        path = call.locate_path(seccomp.read_path(call.tid, call.args[path_index]), directory_index)
+        devices.add(os.stat(os.path.dirname(path)).st_dev)
+    return devices
+
+
 def _find_file(tid: int, fd: int, device: int) -> FileAccess | None:
     path = f"/proc/{tid}/fd/{fd}"
     try:
@@ -106,28 +126,32 @@ def _find_file(tid: int, fd: int, device: int) -> FileAccess | None:
     return FileAccess(Effect.SYNC, path, status, fd=fd)
 
 
-def _read_open_flags(access: FileAccess) -> int:
-    return int(seccomp.read_field(access.path.replace("/fd/", "/fdinfo/"), "flags"), 8)
+def _read_descriptor(access: FileAccess) -> Descriptor:
+    position, flags = seccomp.read_fields(access.path.replace("/fd/", "/fdinfo/"), "pos", "flags")
+    return Descriptor(int(position), int(flags, 8))
 
 
 def _decode_write(call: InterceptedCall, access: FileAccess) -> list[FileAccess]:
     """Decode a call that writes. Where its length is not an argument, it may be any."""
+    descriptor = _read_descriptor(access)
     if call.name == "pwrite64":
-        return _describe_write(access, range(call.args[3], call.args[3] + call.args[2]))
-    if call.name not in ("write", "writev", "pwritev", "pwritev2"):
-        return _describe_write(access, WHOLE_FILE)
-    start = call.args[3] if call.name.startswith("pwritev") else CURRENT_POSITION
-    if start == CURRENT_POSITION:
-        start = int(seccomp.read_field(access.path.replace("/fd/", "/fdinfo/"), "pos"))
+        span = range(call.args[3], call.args[3] + call.args[2])
+    elif call.name in ("pwritev", "pwritev2") and call.args[3] != CURRENT_POSITION:
+        span = range(call.args[3], END_OF_FILE)
+    elif call.name in ("write", "writev", "pwritev2"):
+        span = range(descriptor.position, END_OF_FILE)
+    else:
+        span = WHOLE_FILE
     write_flags = call.args[5] if call.name == "pwritev2" else 0
-    return _describe_write(access, range(start, END_OF_FILE), write_flags)
+    return _describe_write(access, span, descriptor.flags, write_flags)
 
 
-def _describe_write(access: FileAccess, span: range, write_flags: int = 0) -> list[FileAccess]:
-    open_flags = _read_open_flags(access)
+def _describe_write(
+    access: FileAccess, span: range, open_flags: int, write_flags: int
+) -> list[FileAccess]:
     if open_flags & os.O_ACCMODE == os.O_RDONLY:
         return []
-    if open_flags & os.O_APPEND:
+    if open_flags & os.O_APPEND and not write_flags & RWF_NOAPPEND:
         span = range(access.status.st_size, END_OF_FILE)
     is_sync = open_flags & os.O_DSYNC or write_flags & SYNC_WRITE_FLAGS
     return [access._replace(effect=Effect.SYNC_WRITE if is_sync else Effect.WRITE, span=span)]
@@ -158,7 +182,8 @@ def _decode_aio(call: InterceptedCall, device: int) -> Iterator[FileAccess]:
         if access and command in AIO_SYNCS:
             yield access
         elif access and command in AIO_WRITES:
-            yield from _describe_write(access, range(offset, END_OF_FILE), write_flags)
+            open_flags = _read_descriptor(access).flags
+            yield from _describe_write(access, range(offset, END_OF_FILE), open_flags, write_flags)
 
 
 def _read_aio_requests(call: InterceptedCall) -> Iterator[tuple[int, ...]]:

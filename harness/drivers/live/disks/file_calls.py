@@ -146,12 +146,7 @@ class FileCallReporter:
             path = self._ask(READ_PATH, call.tid, call.args[path_index])
         if not path:
             raise FileNotFoundError
-        base = "cwd"
-        if directory_index is not None:
-            directory_fd = call.args[directory_index] & 0xFFFFFFFF
-            if directory_fd != seccomp.AT_FDCWD:
-                base = f"fd/{directory_fd}"
-        directory, name = os.path.split(os.path.join(f"/proc/{call.tid}/{base}", path).rstrip("/"))
+        directory, name = os.path.split(call.locate_path(path, directory_index))
         fd = os.open(directory, os.O_PATH)
         try:
             return os.path.join(os.readlink(f"/proc/self/fd/{fd}"), name)

@@ -3,6 +3,18 @@
 Linux does not pass `sync` and `syncfs` to FUSE, and keeps a write from overlapping an `fsync` that
 FUSE delays. The file system therefore remembers what a sync covers when the tracker announces its
 beginning, and stores that after its end.
+
+The tracker thus delays `fsync`, `fdatasync`, `sync` and `syncfs`, as with the backend `syscalls`.
+The file system has a second delay, for the syncs that reach it unannounced:
+
+- Synchronous writes, `msync` and AIO. A seccomp filter cannot see a descriptor's flags, so the
+  tracker would have to intercept every write, also to a socket, and read its caller's memory.
+- All syncs of a process that the tracker may not inspect, or that the node did not start.
+- All syncs of a node without a tracker: if seccomp is unavailable, or if no fault of the plan loses
+  data, so that the node can still use `sudo`.
+
+Linux also refuses a rename or a link across the mount point without asking FUSE, so the tracker
+names that call.
 """
 
 from __future__ import annotations
@@ -11,6 +23,7 @@ import errno
 import os
 import struct
 from collections.abc import Callable
+from contextlib import suppress
 from fcntl import ioctl
 from functools import partial
 from pathlib import Path
@@ -18,7 +31,11 @@ from pathlib import Path
 from weaklink.harness.drivers.live.disks import disk_calls, disk_log
 from weaklink.harness.drivers.live.disks.disk_control import DELAY_SLOT
 from weaklink.harness.drivers.live.disks.seccomp import EXECUTE, SUCCEED, InterceptedCall
-from weaklink.harness.drivers.live.disks.seccomp_filter import FILE_SYNCS, FILE_SYSTEM_SYNCS
+from weaklink.harness.drivers.live.disks.seccomp_filter import (
+    FILE_SYNCS,
+    FILE_SYSTEM_SYNCS,
+    NAMING_CALLS,
+)
 from weaklink.harness.drivers.live.processes import libc
 
 BEGIN_SYNC = 0x40045701
@@ -63,7 +80,18 @@ class FuseSyncs:
         elif call.name in FILE_SYNCS and self._control[DELAY_SLOT] > 0:
             if self._announce_to_file(call, BEGIN_SYNC):
                 return partial(self._end_file_sync, call)
+        elif call.name in NAMING_CALLS:
+            self._record_if_crossing(call)
         return EXECUTE
+
+    def _record_if_crossing(self, call: InterceptedCall) -> None:
+        """Record a call that will fail only because the data directory is a mount."""
+        with suppress(OSError, OverflowError):  # The call has a bad path, or cannot be inspected.
+            devices = disk_calls.find_devices_of_names(call)
+            if devices == {self._device, self._node_dir.stat().st_dev}:
+                verb = call.name.partition("at")[0]
+                text = f"{verb} between `{{data}}` and another directory (EXDEV)"
+                disk_log.record_once(self._node_dir, disk_log.REFUSED, text)
 
     def _end_sync_of_all(self, tid: int) -> int:
         try:

@@ -10,6 +10,7 @@ import os
 import struct
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from fcntl import ioctl
 from typing import NamedTuple
 
@@ -19,8 +20,11 @@ from weaklink.harness.drivers.live.disks.tracker_names import REPORT_ONLY
 NOTIF_RECV = 0xC0502100
 NOTIF_SEND = 0xC0182101
 NOTIF_ID_VALID = 0x80082102  # Newer kernels accept this number too.
+NOTIF_SET_FLAGS = 0x40082104
+SYNC_WAKE_UP = 1
 AT_FDCWD = 0xFFFFFF9C  # -100 as an unsigned 32-bit integer.
 MAX_PATH_BYTES = 4096
+MAX_FIELDS_BYTES = 1 << 16  # A status lists its thread's groups, of which there may be thousands.
 
 # The answers to a call, apart from the number of an error.
 EXECUTE = -1
@@ -48,6 +52,22 @@ class InterceptedCall(NamedTuple):
     def locate_descriptor(self, index: int = 0) -> str:
         """Return the path in /proc of the descriptor that is the argument with this index."""
         return f"/proc/{self.tid}/fd/{self.args[index] & 0xFFFFFFFF}"
+
+    def locate_path(self, path: str, directory_index: int | None) -> str:
+        """Return a path that leads where the caller's does.
+
+        That may be relative to the descriptor in an argument, or else to its working directory.
+        """
+        base = f"/proc/{self.tid}/cwd"
+        if directory_index is not None and self.args[directory_index] & 0xFFFFFFFF != AT_FDCWD:
+            base = self.locate_descriptor(directory_index)
+        return os.path.join(base, path).rstrip("/")
+
+
+def share_cpu_with_callers(notify_fd: int) -> None:
+    """Have a caller and the tracker wake each other on one CPU, which Linux can do from 6.6."""
+    with suppress(OSError):
+        ioctl(notify_fd, NOTIF_SET_FLAGS, SYNC_WAKE_UP)
 
 
 def receive_call(notify_fd: int) -> InterceptedCall:
@@ -87,11 +107,19 @@ def read_path(tid: int, address: int) -> str:
     return os.fsdecode(read_memory(tid, address, MAX_PATH_BYTES).partition(b"\0")[0])
 
 
+def read_fields(path: str, *names: str) -> list[str]:
+    """Return the first word of fields in a file such as /proc/self/status, or raise OSError."""
+    fd = os.open(path, os.O_RDONLY)  # `open` would add two system calls to each write of a node.
+    try:
+        text = b"\n" + os.read(fd, MAX_FIELDS_BYTES)
+    finally:
+        os.close(fd)
+    return [text.partition(f"\n{name}:".encode())[2].split(None, 1)[0].decode() for name in names]
+
+
 def read_field(path: str, name: str) -> str:
-    """Return the first word of a field in a file such as /proc/self/status, or raise OSError."""
-    with open(path, "rb", buffering=0) as file:
-        text = b"\n" + file.read()
-    return text.partition(f"\n{name}:".encode())[2].split(None, 1)[0].decode()
+    """Return one result of `read_fields`."""
+    return read_fields(path, name)[0]
 
 
 def ensure_tracker(node_dir: str, command: Sequence[str]) -> tuple[str, ...]:

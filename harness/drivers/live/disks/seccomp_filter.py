@@ -28,6 +28,8 @@ _NUMBERS = {
     "ftruncate": (77, 46),
     "io_submit": (209, 2),
     "io_uring_setup": (425, 425),
+    "link": (86, None),
+    "linkat": (265, 37),
     "mmap": (9, 222),
     "msync": (26, 227),
     "open": (2, None),
@@ -35,11 +37,15 @@ _NUMBERS = {
     "pwrite64": (18, 68),
     "pwritev": (296, 70),
     "pwritev2": (328, 287),
+    "rename": (82, None),
+    "renameat": (264, 38),
+    "renameat2": (316, 276),
     "seccomp": (317, 277),
     "sendfile": (40, 71),
     "splice": (275, 76),
     "sync": (162, 81),
     "syncfs": (306, 267),
+    "truncate": (76, 45),
     "write": (1, 64),
     "writev": (20, 66),
 }
@@ -62,6 +68,15 @@ WRITTEN_FD_INDEX = {
     "sendfile": 0,
     "splice": 2,
     "copy_file_range": 2,
+}
+# For each call that gives a file a new name, and for both names: the position of the directory's
+# descriptor, or None for the working directory, and that of the path.
+NAMING_CALLS: dict[str, tuple[tuple[int | None, int], ...]] = {
+    "link": ((None, 0), (None, 1)),
+    "linkat": ((0, 1), (2, 3)),
+    "rename": ((None, 0), (None, 1)),
+    "renameat": ((0, 1), (2, 3)),
+    "renameat2": ((0, 1), (2, 3)),
 }
 OPEN_FLAGS_INDEX = {"open": 1, "openat": 2}
 SECCOMP_RET_ALLOW = 0x7FFF0000

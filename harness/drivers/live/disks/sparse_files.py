@@ -5,11 +5,13 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 CHUNK_BYTES = 1 << 20
+END_OF_FILE = 1 << 63
+WHOLE_FILE = range(END_OF_FILE)
 _SMALL_FILE_BYTES = 1 << 16  # Reading such a file costs less than looking for its holes.
 
 
@@ -31,12 +33,20 @@ def iter_data_ranges(fd: int) -> Iterator[tuple[int, int]]:
         yield start, offset
 
 
-def copy_contents(source_fd: int, target_fd: int) -> None:
-    """Copy a file into an empty one, and keep its holes."""
+def copy_contents(source_fd: int, target_fd: int, spans: Iterable[range] = (WHOLE_FILE,)) -> None:
+    """Copy a file's size and its data within `spans`. The target must have zeros at its holes."""
     os.truncate(target_fd, os.fstat(source_fd).st_size)
-    for offset, end in iter_data_ranges(source_fd):
-        while data := os.pread(source_fd, min(end - offset, CHUNK_BYTES), offset):
-            offset += os.pwrite(target_fd, data, offset)
+    data_ranges = list(iter_data_ranges(source_fd))
+    copied_until = 0
+    for span in sorted(spans, key=lambda span: span.start):
+        for data_start, data_end in data_ranges:
+            offset = max(data_start, span.start, copied_until)
+            end = min(data_end, span.stop)
+            while offset < end and (
+                data := os.pread(source_fd, min(end - offset, CHUNK_BYTES), offset)
+            ):
+                offset += os.pwrite(target_fd, data, offset)
+        copied_until = max(copied_until, span.stop)
 
 
 def copy_file(source: str | Path, target: str | Path) -> None:

@@ -9,14 +9,15 @@ renames and links. Without that directory, all files count as synced. Next to a 
 - `N.failed`: the file's size at its latest failed sync, and the checksums of the pages that such
   syncs have not stored, by offset.
 
-The tracker may be killed at any time, so it replaces each of these in one step.
+The tracker may be killed at any time, so it replaces each of these in one step. It keeps a replaced
+copy as `spare-N`, and makes the next one from that, by copying only what has changed since.
 """
 
 from __future__ import annotations
 
 import marshal
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -24,6 +25,8 @@ from typing import NamedTuple
 from zlib import crc32
 
 from weaklink.harness.drivers.live.disks.sparse_files import (
+    END_OF_FILE,
+    WHOLE_FILE,
     copy_contents,
     copy_file,
     iter_data_ranges,
@@ -63,6 +66,9 @@ class SyncedCopies:
         self.directory = directory
         self._numbers = count(1)
         self._stored_numbers: dict[int, int] = {}  # Of the capture that each copy is.
+        self._spare_numbers: dict[int, int] = {}
+        # By inode and the number of a capture: where the file may differ from that capture.
+        self._differences: dict[int, dict[int, list[range]]] = {}
         self._failed_sizes: dict[int, int] = {}
         self._failed_pages: dict[int, dict[int, int]] = {}
         for path in directory.glob(f"*{FAILED}"):
@@ -76,36 +82,60 @@ class SyncedCopies:
     def forget(self, inode: int) -> None:
         """Delete the copy and the marks of a file that no longer exists."""
         self._stored_numbers.pop(inode, None)
+        self._spare_numbers.pop(inode, None)
+        self._differences.pop(inode, None)
+        self._locate_spare(inode).unlink(missing_ok=True)
         self._failed_sizes.pop(inode, None)
         self._failed_pages.pop(inode, None)
         for suffix in ("", SEEN, WHOLE, FAILED):
             self.locate(inode, suffix).unlink(missing_ok=True)
 
-    def capture(self, fd: int, span: range | None = None) -> Capture:
-        """Copy what a sync of a file covers now. With a `span`, it covers only those offsets."""
+    def capture(
+        self, fd: int, changes: Sequence[range] = (WHOLE_FILE,), span: range = WHOLE_FILE
+    ) -> Capture:
+        """Copy what a sync of a file's `span` covers now.
+
+        `changes` must cover all that has changed since the previous capture of the file.
+        """
         status = os.fstat(fd)
         number = next(self._numbers)
         capture = Capture(status.st_ino, number, self.directory / f"capture-{number}")
-        with capture.path.open("w+b", buffering=0) as file:
-            copy_contents(fd, file.fileno())
+        differences = self._differences.setdefault(capture.inode, {})
+        for spans in differences.values():
+            spans.extend(changes)
+        stale = self._start_from_spare(capture)
+        with open(os.open(capture.path, os.O_RDWR | os.O_CREAT, 0o666), "r+b", buffering=0) as file:
+            copy_contents(fd, file.fileno(), stale)
             kept = list(self._iter_unwritten_pages(capture.inode, file.fileno()))
-            if span is not None:
-                kept += [range(span.start), range(span.stop, status.st_size)]
-            if any(kept):
+            kept += filter(None, [range(span.start), range(span.stop, status.st_size)])
+            if kept:
                 self._restore_spans(capture.inode, file.fileno(), kept)
+        differences[number] = [WHOLE_FILE] if kept else []
         return capture
 
     def store(self, capture: Capture) -> None:
         """Make a capture the copy of its file, unless a later one already is."""
         if self._is_outdated(capture) or self._has_only_failed_changes(capture):
-            capture.path.unlink()
+            self.discard(capture)
             return
-        self._stored_numbers[capture.inode] = capture.number
-        capture.path.replace(self.locate(capture.inode))
+        inode = capture.inode
+        if replaced_number := self._stored_numbers.get(inode):
+            if spare_number := self._spare_numbers.get(inode):
+                self._locate_spare(inode).unlink()
+                del self._differences[inode][spare_number]
+            self._locate_spare(inode).hardlink_to(self.locate(inode))
+            self._spare_numbers[inode] = replaced_number
+        self._stored_numbers[inode] = capture.number
+        capture.path.replace(self.locate(inode))
 
-    def store_file(self, fd: int) -> None:
+    def discard(self, capture: Capture) -> None:
+        """Delete a capture that will not be stored."""
+        del self._differences[capture.inode][capture.number]
+        capture.path.unlink()
+
+    def store_file(self, fd: int, changes: Sequence[range] = (WHOLE_FILE,)) -> None:
         """Sync a file, once no synchronous write to it is in progress."""
-        capture = self.capture(fd)
+        capture = self.capture(fd, changes)
         self.store(capture)
         self.locate(capture.inode, WHOLE).unlink(missing_ok=True)
 
@@ -145,6 +175,20 @@ class SyncedCopies:
     def has_failed_pages(self, inode: int) -> bool:
         """Return whether a file may have data that no sync would store."""
         return bool(self._failed_pages.get(inode))
+
+    def _locate_spare(self, inode: int) -> Path:
+        return self.directory / f"spare-{inode}"
+
+    def _start_from_spare(self, capture: Capture) -> list[range]:
+        """Move a file's spare to a new capture, if that helps. Return the spans left to copy."""
+        if capture.inode not in self._spare_numbers:
+            return [WHOLE_FILE]
+        spare = self._locate_spare(capture.inode)
+        stale = self._differences[capture.inode].pop(self._spare_numbers.pop(capture.inode))
+        if WHOLE_FILE in stale:  # The spare may have data where the file now has a hole.
+            spare.unlink()
+            return [WHOLE_FILE]
+        return [*stale, range(spare.rename(capture.path).stat().st_size, END_OF_FILE)]
 
     def _is_outdated(self, capture: Capture) -> bool:
         return capture.number < self._stored_numbers.get(capture.inode, 0)

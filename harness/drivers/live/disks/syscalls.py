@@ -2,7 +2,7 @@
 
 The kernel notifies the node's tracker of each such call (tracked_disk.py). The tracker copies each
 synced file (synced_copies.py), and delays or fails calls. This needs no root, FUSE or compiler, but
-it is slow for large files. Changes to directories are durable immediately.
+it is slow for large files that are mapped. Changes to directories are durable immediately.
 
 All functions run on the node's host.
 """

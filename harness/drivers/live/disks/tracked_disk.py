@@ -15,7 +15,8 @@ from functools import lru_cache, partial
 from pathlib import Path
 
 from weaklink.harness.drivers.live.disks import disk_calls, disk_log, seccomp, synced_copies
-from weaklink.harness.drivers.live.disks.disk_calls import WHOLE_FILE, Effect, FileAccess
+from weaklink.harness.drivers.live.disks.change_log import ChangeLog
+from weaklink.harness.drivers.live.disks.disk_calls import Effect, FileAccess
 from weaklink.harness.drivers.live.disks.disk_control import (
     ERROR_COUNT_SLOT,
     ERRORS_LEFT_SLOT,
@@ -30,9 +31,12 @@ from weaklink.harness.drivers.live.disks.disk_control import (
 )
 from weaklink.harness.drivers.live.disks.seccomp import EXECUTE, SUCCEED, InterceptedCall
 from weaklink.harness.drivers.live.disks.seccomp_filter import FILE_SYNCS, FILE_SYSTEM_SYNCS
+from weaklink.harness.drivers.live.disks.sparse_files import WHOLE_FILE
 from weaklink.harness.drivers.live.disks.synced_copies import SEEN, WHOLE, Capture, SyncedCopies
 
 NO_THREAD = 0  # Stands for the kernel as the writer of a request of AIO, whose end goes unseen.
+# Nothing shows when these calls have written: they return early, or sleep while they await input.
+UNTRACEABLE_CALLS = ("io_submit", "mmap", "sendfile", "splice")
 MIN_FILES_TO_PRUNE = 256  # Looking for deleted files costs a system call for each file.
 CACHED_THREADS = 256  # Few enough that an entry is gone before Linux reuses its number.
 
@@ -46,6 +50,7 @@ class TrackedFile:
         is_seen: Whether it has the mark SEEN.
         is_whole: Whether it has the mark WHOLE.
         is_mapped: Whether it has been mapped for writing.
+        changes: What the next capture must copy.
         sync_writers: The threads whose synchronous writes may be in progress.
         users: The processes that have written to it or synced it.
         later_writes: For each sync of it that has yet to end, the spans that were written since.
@@ -61,10 +66,17 @@ class TrackedFile:
         self.is_seen = False
         self.is_whole = False
         self.is_mapped = False
+        self.changes = ChangeLog()
         self.sync_writers: set[int] = set()
         self.users: set[int] = set()
         self.later_writes: dict[Capture, list[range]] = {}
         self.owed_errors: set[tuple[int, int]] = set()
+
+    def collect_changes(self, caller: int = NO_THREAD) -> list[range]:
+        """Return the changes for a capture. The thread `caller` is known not to be writing."""
+        return self.changes.collect(
+            os.fstat(self.fd), lambda tid: tid != caller and _may_be_writing(tid)
+        )
 
 
 class TrackedDisk:
@@ -87,14 +99,14 @@ class TrackedDisk:
         request = self._copies.directory / synced_copies.SYNC_REQUEST_FILE
         if request.exists():
             for file in self._track_data_files():
-                self._copies.store(self._copies.capture(file.fd))
+                self._copies.store(self._copies.capture(file.fd, file.collect_changes()))
             request.unlink()
         if not is_idle:
             return
         while self._open_captures:  # Their calls were aborted.
             capture, file = self._open_captures.popitem()
             del file.later_writes[capture]
-            capture.path.unlink()
+            self._copies.discard(capture)
         if len(self._files) > self._prune_threshold:
             for file in list(self._files.values()):
                 if file.was_named and not os.fstat(file.fd).st_nlink:
@@ -109,6 +121,10 @@ class TrackedDisk:
             return errno.ENOSYS
         if call.name in FILE_SYSTEM_SYNCS:
             return self._begin_sync_of_all(call)
+        if call.name == "truncate":  # It is rare, and Yama may hide its path.
+            for file in self._files.values():
+                file.changes.record(call.tid, WHOLE_FILE, os.fstat(file.fd))
+            return EXECUTE
 
         endings = []
         for access in disk_calls.list_accesses(call, self._device):
@@ -139,15 +155,19 @@ class TrackedDisk:
         if name is None:  # It may be moved into the data directory, but is not worth a copy.
             if access.effect in (Effect.SYNC, Effect.SYNC_WRITE):
                 self._mark_whole(file)
+            file.changes.give_up()
             return None
 
         file.users.add(_find_process(call.tid))
+        if call.name in UNTRACEABLE_CALLS and access.effect is not Effect.SYNC:
+            file.changes.give_up()
         if access.effect is Effect.SYNC_WRITE:
             return partial(self._end_sync_write, file, access.span, name, writer)
         self._copy_if_whole(file, call.tid)
         if access.effect is Effect.SYNC:
-            capture = self._capture(file, access.span)
+            capture = self._capture(file, access.span, call.tid)
             return partial(self._end_file_sync, file, capture, name, call.tid, access.fd)
+        file.changes.record(call.tid, access.span, access.status)
         if access.effect is Effect.WRITE:
             self._record_write(file, access.span)
         elif access.effect is Effect.MAP and access.span:
@@ -165,7 +185,8 @@ class TrackedDisk:
             if name is None:
                 self._mark_whole(file)
             elif os.fstat(file.fd).st_nlink or not file.was_named:
-                endings.append(partial(self._store, file, self._capture(file, WHOLE_FILE), name))
+                capture = self._capture(file, WHOLE_FILE, call.tid)
+                endings.append(partial(self._store, file, capture, name))
         return partial(_end_syncs, endings, SUCCEED)
 
     # Files
@@ -192,8 +213,8 @@ class TrackedDisk:
         prefix = f"{self._data_dir}/"
         return path[len(prefix) :] if path.startswith(prefix) else None
 
-    def _capture(self, file: TrackedFile, span: range) -> Capture:
-        capture = self._copies.capture(file.fd, span)
+    def _capture(self, file: TrackedFile, span: range, caller: int) -> Capture:
+        capture = self._copies.capture(file.fd, file.collect_changes(caller), span)
         file.later_writes[capture] = []
         self._open_captures[capture] = file
         return capture
@@ -208,6 +229,7 @@ class TrackedDisk:
     def _end_sync_write(self, file: TrackedFile, span: range, name: str, writer: int) -> int:
         if self._should_fail(FAILING_SYNC, name):
             return self._report_io_error()
+        file.changes.record(writer, span, os.fstat(file.fd))
         self._record_write(file, span)
         self._mark_whole(file)
         file.sync_writers.add(writer)
@@ -223,7 +245,7 @@ class TrackedDisk:
         if file.is_whole:
             file.sync_writers = set(filter(_may_be_writing, file.sync_writers - {caller}))
             if not file.sync_writers:
-                self._copies.store_file(file.fd)
+                self._copies.store_file(file.fd, file.collect_changes(caller))
                 file.is_whole = False
 
     # Faults
@@ -262,7 +284,7 @@ class TrackedDisk:
                 self._copies.record_write(file.inode, span)
             self._control[STALE_CACHE_SLOT] = 1
             file.owed_errors.update(_iter_descriptors(file))
-        capture.path.unlink()
+        self._copies.discard(capture)
         return error
 
     def _find_write_error(self, effect: Effect, name: str) -> int:

@@ -97,6 +97,7 @@ class Tracker:
 
     def serve(self) -> None:
         """Answer the intercepted calls of the node until all its processes have exited."""
+        seccomp.share_cpu_with_callers(self._notify_fd)
         poller = select.poll()
         poller.register(self._notify_fd, select.POLLIN)
         next_tidy = 0

@@ -18,6 +18,7 @@ from weaklink.harness.drivers.live.disks.seccomp_filter import (
     FILE_SYNCS,
     FILE_SYSTEM_SYNCS,
     MACHINE,
+    NAMING_CALLS,
     WRITTEN_FD_INDEX,
 )
 from weaklink.harness.drivers.live.disks.tracker_names import (
@@ -40,12 +41,12 @@ DESCRIPTOR = struct.Struct("i")  # As a message of SCM_RIGHTS has it.
 MS_SYNC = 4
 MAP_SHARED = 1
 _SYNCS = (*FILE_SYNCS, *FILE_SYSTEM_SYNCS)
-_CHANGES = (*WRITTEN_FD_INDEX, "fallocate", "ftruncate", "io_submit", "io_uring_setup")
+_CHANGES = (*WRITTEN_FD_INDEX, "fallocate", "ftruncate", "truncate", "io_submit", "io_uring_setup")
 # The calls that each mode intercepts, whatever their arguments.
 CALLS_BY_MODE: dict[str, tuple[str, ...]] = {
     KEEP_SYNCED: (*_SYNCS, *_CHANGES),
-    DELAY_SYNCS: _SYNCS,
-    FORWARD_SYNCS: FILE_SYSTEM_SYNCS,
+    DELAY_SYNCS: (*_SYNCS, *NAMING_CALLS),
+    FORWARD_SYNCS: (*FILE_SYSTEM_SYNCS, *NAMING_CALLS),
     REPORT_ONLY: (),
 }
 
@@ -65,7 +66,7 @@ def _build_filter(mode: str, *, reports_calls: bool) -> list[seccomp_filter.BpfI
         for name, index in seccomp_filter.OPEN_FLAGS_INDEX.items():
             numbers.discard(CALL_NUMBERS.get(name, -1))
             conditions += seccomp_filter.notify_on_flags(name, index, os.O_CREAT)
-    numbers.update(CALL_NUMBERS[name] for name in names)
+    numbers.update(CALL_NUMBERS[name] for name in names & CALL_NUMBERS.keys())
     return seccomp_filter.notify_on(sorted(numbers)) + conditions
 
 
@@ -94,7 +95,7 @@ def _track(node_dir: str, mode: str, program: _socket.socket, channel_fd: int | 
         return
     (notify_fd,) = DESCRIPTOR.unpack(messages[0][2])
 
-    # The FUSE backend needs no preparation, and few programs ever call `sync` or `syncfs`.
+    # The FUSE backend needs no preparation, and many programs never make the calls that it needs.
     if mode in (FORWARD_SYNCS, DELAY_SYNCS) and channel_fd is None:
         program.close()
         if mode == FORWARD_SYNCS and not _await_call(notify_fd):

@@ -18,7 +18,7 @@
  * Modifications are serialized by one lock, which is not held during the delay of a slow sync.
  * However, Linux locks a file while FUSE syncs it, so no write could overlap that delay. The node's
  * tracker therefore delays the syncs that it intercepts, and only announces their beginning and
- * their end here (see disks/fuse_syncs.py).
+ * their end here. disks/fuse_syncs.py lists the syncs that are left to `delay_sync`.
  */
 #define FUSE_USE_VERSION 31
 #define _GNU_SOURCE
