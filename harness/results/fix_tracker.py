@@ -114,6 +114,15 @@ def track_across_builds(failed: int, runs: int) -> FixTracker:
     >>> track_across_builds(20, 20).estimate_passes_needed()
     29
     """
+    return track_unchanged_rate(failed, REBUILD_RATE_FACTOR * runs)
+
+
+def track_unchanged_rate(failed: int, runs: int) -> FixTracker:
+    """Return a tracker for a plan that has had a failure in `failed` of `runs` runs.
+
+    >>> track_unchanged_rate(5, 5).estimate_passes_needed()
+    8
+    """
     tracker = FixTracker()
-    tracker.add_session({"": failed}, {"": REBUILD_RATE_FACTOR * runs - failed}, ())
+    tracker.add_session({"": failed}, {"": runs - failed}, ())
     return tracker

@@ -42,7 +42,7 @@ def identify_build(plan: Plan, test: RunnableTest) -> ProgramBuild:
     digests = {}
     for path in _add_imported_modules(_list_programs(plan, system)):
         with suppress(OSError):  # The driver reports a program that is missing.
-            digests[path] = _hash_package(path) if path.is_dir() else _hash_file(path)
+            digests[path] = _hash_program(path)
 
     parts = sorted(set(digests.values()))
     parts += sorted(f"{package.name}={package.version}" for package in test.packages)
@@ -54,6 +54,15 @@ def identify_build(plan: Plan, test: RunnableTest) -> ProgramBuild:
         programs={secrets.redact(_format_path(path)): digest for path, digest in digests.items()},
         name=secrets.redact(system.name) if is_named_after_file(plan) else "",
     )
+
+
+def has_unchanged_programs(build: ProgramBuild) -> bool:
+    """Return whether the files of a saved build are known, and still have the same contents."""
+    try:
+        digests = {name: _hash_program(Path(name)) for name in build.programs}
+    except (OSError, ValueError):
+        return False
+    return bool(digests) and digests == build.programs
 
 
 def find_commit() -> str:
@@ -129,6 +138,10 @@ def _list_imported_names(source: bytes) -> Iterator[str]:
     for from_name, import_list in _IMPORT.findall(source):
         for name in _FIRST_WORDS.findall(from_name or import_list):
             yield name.decode()
+
+
+def _hash_program(path: Path) -> str:
+    return _hash_package(path) if path.is_dir() else _hash_file(path)
 
 
 def _hash_package(directory: Path) -> str:

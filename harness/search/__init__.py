@@ -9,6 +9,9 @@ One `Campaign` executes the runs, shrinks the failures, and records them in the 
 A `RunTask` tests a plan in a worker, on as many clusters as its episodes need.
 `CampaignBudget` decides when to shrink, and accounts for the time.
 
+`failed_visits` measures how often the visits of a failed test show their findings again, and
+`verify_visits` repeats them with a later build.
+
 A system declares the faults that it tolerates and its safe settings, and the fuzzer avoids no
 combination of them. A database also declares its guarantees, from each of which `guarantee_plans`
 makes a base plan.

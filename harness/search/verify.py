@@ -2,13 +2,16 @@
 
 docs/verify.md has the rules. The runs are a campaign with a results directory of its
 own, so that testing an old commit neither changes the triage nor moves `latest`.
+
+Here, a run is a trial. `verify_visits` is quicker for a test whose failed visits were repeated.
 """
 
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from enum import StrEnum
 from functools import partial
 from itertools import count
@@ -17,6 +20,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
@@ -44,6 +48,7 @@ from weaklink.harness.results.outcomes import Expectations, failure_signatures
 from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.run_directory import (
     PLAN_FILE,
+    RESULTS_FILE,
     SHRUNK_PLAN_FILE,
     load_build,
     require_readable_format,
@@ -51,6 +56,7 @@ from weaklink.harness.results.run_directory import (
 )
 from weaklink.harness.results.run_origin import Purpose, make_key, trace_origin
 from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.saved_table import load_table
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention
 from weaklink.harness.search.accepted_file import AcceptanceScope
@@ -73,6 +79,9 @@ MAX_EXCESS_INCONCLUSIVE = 5
 # that the system serves, so a broken build may pass it. A simulated one is also cut to the very
 # millisecond, so a slower build may pass it with every seed.
 ORIGINAL_PASSES = {DriverMode.SIM: 30, DriverMode.LIVE: 1, DriverMode.VM: 1}
+# Only the CPU limits a deterministic run, so the first runs must show how long all would take. The
+# search ends after this time if they would need twice its limit, which a brief load cannot explain.
+PROBING_TIME_S = 30
 _SHELL_ERRORS = (126, 127)  # A command is not executable, or was not found.
 # Another commit would have these errors too, such as a version that cannot be installed.
 _MACHINE_ERRORS = (
@@ -96,6 +105,8 @@ class FixVerdict(StrEnum):
     MACHINE_ERROR = "machine-error"
     NO_VERDICTS = "no-verdicts"
     TOO_FEW_RUNS = "too-few-runs"
+    TOO_LONG = "too-long"  # It could not finish within its time, so it did not try.
+    NOT_MEASURED = "not-measured"  # The visit of a finding has never shown it again.
 
 
 class UnusableBuildError(WeaklinkError):
@@ -113,6 +124,7 @@ class SavedFailure(Struct, frozen=True):
         rate: How often that plan showed it.
         build: The build that failed.
         scope: The plan file whose accepted failures apply, if any.
+        duration_s: How long the run took, with the other runs of its test.
     """
 
     run_dir: Path
@@ -122,6 +134,7 @@ class SavedFailure(Struct, frozen=True):
     rate: FailureRate
     build: ProgramBuild
     scope: AcceptanceScope | None
+    duration_s: float
 
 
 class VerifyProgress(SearchEvent, frozen=True):
@@ -133,6 +146,7 @@ class VerifyProgress(SearchEvent, frozen=True):
         chance: The probability of that many passes if the bug remains; see `track_across_builds`.
         original_passed: Like `passed`, for the original plan if the other runs are of a shrunk one.
         original_needed: Like `needed`.
+        time_left_s: About how long the missing runs take, or None if that is not known yet.
     """
 
     passed: int
@@ -140,6 +154,7 @@ class VerifyProgress(SearchEvent, frozen=True):
     chance: float
     original_passed: int
     original_needed: int
+    time_left_s: float | None
 
 
 class VerifyResult(Struct, frozen=True):
@@ -187,7 +202,17 @@ def load_saved_failure(run_dir: Path, overrides: PlanOverrides) -> SavedFailure:
         rate,
         build=load_build(run_dir),
         scope=find_run_scope(run_dir),
+        duration_s=_load_duration_s(run_dir),
     )
+
+
+class _SavedDuration(Struct, frozen=True):
+    duration_s: float = 0
+
+
+def _load_duration_s(run_dir: Path) -> float:
+    own = safe_read_json(run_dir / RESULTS_FILE, _SavedDuration)
+    return load_table(run_dir).duration_s or own.duration_s
 
 
 def _load_rate(run_dir: Path, signature: FailureSignature) -> tuple[Path, FailureRate]:
@@ -227,27 +252,40 @@ def verify_search(failure: SavedFailure, options: CampaignOptions) -> Search[Ver
         UnusableBuildError: If the plans cannot be built from the current code.
         UserError: If they could be without the overrides, or a variable is not set.
     """
+    options = isolate_results(options)
+    return Campaign(_VerifySource(failure, options), options).run()
+
+
+def isolate_results(options: CampaignOptions) -> CampaignOptions:
+    """Return the options of a campaign that neither reads nor changes the user's results."""
     overrides = replace(
         options.overrides,
         seed=options.choose_first_seed(),  # With a seed, the campaign retries no other failures.
         results_dir=options.overrides.results_dir / VERIFY_DIRECTORY,
     )
-    return Campaign(_VerifySource(failure, overrides), replace(options, overrides=overrides)).run()
+    return replace(options, overrides=overrides)
 
 
 def _load_plans(failure: SavedFailure, overrides: PlanOverrides) -> list[Plan]:
     """Return the saved plans of a failure, with their own seeds. The original one is the last."""
     changes = replace(overrides, seed=None, test_count=1).to_list()
     paths = [failure.run_dir / name for name in (SHRUNK_PLAN_FILE, PLAN_FILE)]
-    try:
+    with translate_build_errors(paths[-1], overrides):
         plans = [
             load_built_plan(path, changes, warns=False).plan for path in paths if path.exists()
         ]
+    return [replace(plan, expect=failure.expect) for plan in plans]
+
+
+@contextmanager
+def translate_build_errors(plan_file: Path, overrides: PlanOverrides) -> Iterator[None]:
+    """Raise UnusableBuildError in place of a UserError for which the current code is to blame."""
+    try:
+        yield
     except UserError as error:
-        if _is_caused_by_build(error, paths[-1], overrides):
+        if _is_caused_by_build(error, plan_file, overrides):
             raise UnusableBuildError(str(error)) from error
         raise
-    return [replace(plan, expect=failure.expect) for plan in plans]
 
 
 def _is_caused_by_build(error: UserError, plan_file: Path, overrides: PlanOverrides) -> bool:
@@ -264,7 +302,8 @@ def _is_caused_by_build(error: UserError, plan_file: Path, overrides: PlanOverri
     return False
 
 
-def _is_machine_error(error: ErrorInfo) -> bool:
+def is_machine_error(error: ErrorInfo) -> bool:
+    """Return whether a run's error would occur with any build."""
     if error.code == ErrorCode.DEPENDENCY_MISSING:
         return "program" not in error.fields  # A commit that does not build may lack its program.
     if error.code == ErrorCode.BUILD_FAILED:
@@ -287,9 +326,13 @@ class _VerifySource(CaseSource[VerifyResult]):
     name = "verify"
     retention = Retention.FAILURES_AND_UNKNOWNS
 
-    def __init__(self, failure: SavedFailure, overrides: PlanOverrides) -> None:
+    def __init__(self, failure: SavedFailure, options: CampaignOptions) -> None:
+        overrides = options.overrides
         self.plans = _load_plans(failure, overrides)
         self.overrides = overrides
+        self._jobs = max(1, options.executor.parallelism(self.plans))
+        self._max_time_s = options.max_time / SECOND
+        self._started_s = time.monotonic()
         self._failure = failure
         saved_seeds = {plan.seed for plan in self.plans}
         self._seeds = (seed for seed in count(overrides.seed or 0) if seed not in saved_seeds)
@@ -309,6 +352,9 @@ class _VerifySource(CaseSource[VerifyResult]):
         return self._verdict is not None
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
+        if self._is_too_long():
+            self._verdict = FixVerdict.TOO_LONG
+            return
         yield self._report_progress()
         # The saved seeds may still fail. Passing shows nothing: any edit changes their runs.
         if self._original.plan.driver.is_deterministic:
@@ -346,6 +392,8 @@ class _VerifySource(CaseSource[VerifyResult]):
             self._verdict = self._judge_run(result)
             if self._verdict:
                 self._deciding_run = (plan, result)
+            elif self._original.plan.driver.is_deterministic and self._is_too_long():
+                self._verdict = FixVerdict.TOO_LONG
         return RunAssessment(result, [self._report_progress()])
 
     def _count_run(self, trial: _PlanTrial, result: RunResult) -> None:
@@ -369,12 +417,35 @@ class _VerifySource(CaseSource[VerifyResult]):
             return FixVerdict.STILL_FAILING
         if result.exit_code == EXIT_FAILED and not result.accepted_reason:
             return FixVerdict.OTHER_FAILURE
-        if result.error and _is_machine_error(result.error):
+        if result.error and is_machine_error(result.error):
             return FixVerdict.MACHINE_ERROR
         trial = self._trial
         if trial and trial.inconclusive >= trial.passed + MAX_EXCESS_INCONCLUSIVE:
             return FixVerdict.NO_VERDICTS
         return None
+
+    def _estimate_time_left_s(self) -> float | None:
+        """Return the time of the missing runs. Until one has passed, only a live plan tells."""
+        measured = self._measured
+        original = self._original
+        if measured.passed:
+            run_s = (time.monotonic() - self._started_s) / (measured.passed + original.passed)
+        elif measured.plan.driver.is_deterministic:
+            return None
+        elif measured.plan is original.plan:
+            run_s = self._failure.duration_s / self._jobs
+        else:
+            run_s = measured.plan.time_limit / SECOND / self._jobs
+        original_s = run_s if original.plan.driver.is_deterministic else self._failure.duration_s
+        measured_left_s = (measured.needed - measured.passed) * run_s
+        return measured_left_s + (original.needed - original.passed) * original_s
+
+    def _is_too_long(self) -> bool:
+        time_left_s = self._estimate_time_left_s() or 0
+        if not self._original.plan.driver.is_deterministic:
+            return time_left_s > self._max_time_s
+        has_probed = time.monotonic() - self._started_s > PROBING_TIME_S
+        return has_probed and time_left_s > 2 * self._max_time_s
 
     def _report_progress(self) -> VerifyProgress:
         return VerifyProgress(
@@ -383,6 +454,7 @@ class _VerifySource(CaseSource[VerifyResult]):
             chance=self._tracker.compute_chance(self._measured.passed),
             original_passed=self._original.passed,
             original_needed=self._original.needed,
+            time_left_s=self._estimate_time_left_s(),
         )
 
     def finish(self, campaign: CampaignResult) -> VerifyResult:

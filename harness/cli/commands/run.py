@@ -140,7 +140,7 @@ def run_and_print(
 
     `command` is the reproduction command to show; None derives it from the plan. If `more_follows`,
     a blank line separates the summary from the next output. `fail_fast` and `jobs` are as in
-    `run_test`.
+    `run_test`. Unless more follows or it must fail fast, a test repeats its failed visits.
     """
     plan = as_plan(runnable)
     # A live run may execute in a subprocess, which cannot write to a replaced `sys.stdout`.
@@ -155,10 +155,21 @@ def run_and_print(
         outcome, printed = run_in_user_namespace(
             partial(run_with_progress, test, options, prints_status=can_print), runnable
         )
-    if printed is summary.Printed.NOTHING or outcome.error:
-        _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
-    else:
-        summary.print_run_summary(outcome, plan, more_follows=more_follows, printed=printed)
+    fields: dict[str, str] = {}
+    try:
+        if outcome.episode_table.findings and outcome.directory and not outcome.error:
+            from weaklink.harness.cli.commands.verify_findings import prepare_verify
+
+            prepare_verify(
+                outcome.directory, fields, repeats_visits=not (fail_fast or more_follows)
+            )
+    finally:
+        if outcome.error or not has_summary:
+            _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
+        else:
+            summary.print_run_summary(
+                outcome, plan, fields, more_follows=more_follows, printed=printed
+            )
     return outcome
 
 

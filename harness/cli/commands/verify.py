@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import math
 import shlex
 import sys
-import time
+from pathlib import Path
 
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.exit_codes import (
@@ -17,13 +16,24 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.text import pluralize, sanitize_line
 from weaklink.harness.cli import summary
+from weaklink.harness.cli.commands.verify_findings import (
+    VisitsPrinter,
+    describe_passes,
+    describe_rate,
+    repeat_with_progress,
+)
 from weaklink.harness.cli.layout import STATUS_COLORS, format_block, format_fields
 from weaklink.harness.cli.progress import LineTimer
 from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.report.text.estimates import format_confidence, format_estimate
 from weaklink.harness.results.lookup import find_run_directory
+from weaklink.harness.results.program_build import ProgramBuild
 from weaklink.harness.results.repro_command import executable_name
+from weaklink.harness.results.run_directory import SHRUNK_PLAN_FILE
+from weaklink.harness.run.build_identity import has_unchanged_programs
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import CampaignProgress, SearchEvent, run_search
+from weaklink.harness.search.failed_visits import WANTED_FAILURES, FailedTest, load_failed_test
 from weaklink.harness.search.verify import (
     FixVerdict,
     SavedFailure,
@@ -34,13 +44,23 @@ from weaklink.harness.search.verify import (
     run_build_command,
     verify_search,
 )
+from weaklink.harness.search.verify_visits import (
+    FindingCheck,
+    VisitsResult,
+    estimate_time_s,
+    list_checks,
+    prefers_visits,
+    verify_visits,
+)
 
 MANY_RUNS = 100  # If a fix needs more, the plan is worth shrinking for longer.
-_EXIT_CODES = {
+_EXIT_CODES: dict[FixVerdict | None, int] = {
     FixVerdict.FIXED: EXIT_OK,
     FixVerdict.STILL_FAILING: EXIT_FAILED,
     FixVerdict.MACHINE_ERROR: EXIT_ERROR,
 }
+# Of several findings, the one whose exit code comes first here decides.
+_PRECEDENCE = (EXIT_FAILED, EXIT_ERROR, EXIT_CANNOT_TELL, EXIT_OK)
 _LABELS = {
     EXIT_OK: "FIXED",
     EXIT_FAILED: "NOT FIXED",
@@ -58,25 +78,83 @@ def run_verify(name: str, build_command: str | None, options: CampaignOptions) -
     """
     run_dir = find_run_directory(name, options.overrides.results_dir)
     failure = load_saved_failure(run_dir, options.overrides)
+    test = load_failed_test(run_dir)
+    if not (test and any(test.list_failure_counts())):  # It may be a rerun, or a shrunk run.
+        test = load_failed_test(failure.run_dir)
+    title = str(failure.signature)
     if build_command and (status := run_build_command(build_command)):
         reason = f"the build command exited with {status}"
-        return _print_verdict(failure, EXIT_CANNOT_TELL, {"Reason": reason})
+        return _print_verdict(title, EXIT_CANNOT_TELL, {"Reason": reason})
     try:
-        search = verify_search(failure, options)
+        if test:
+            recurred = _complete_counts(test, failure, options)
+            if recurred or prefers_visits(test, failure):
+                return _verify_findings(test, failure, options, recurred)
+        return _verify_plan(failure, options)
     except UnusableBuildError as error:
         echo(str(error), err=True)
         reason = "the plan cannot be loaded with this build"
-        return _print_verdict(failure, EXIT_CANNOT_TELL, {"Reason": reason})
+        return _print_verdict(title, EXIT_CANNOT_TELL, {"Reason": reason})
 
+
+def _complete_counts(test: FailedTest, failure: SavedFailure, options: CampaignOptions) -> set[int]:
+    """Repeat the visits that lack failures, if the build that failed is still there.
+
+    Returns:
+        The numbers of the findings that have now recurred.
+    """
+    is_shrunk = failure.plan_file.name == SHRUNK_PLAN_FILE and failure.rate.failed > 1
+    if is_shrunk or options.overrides.set_options or not has_unchanged_programs(test.build):
+        return set()
+    before = {check.number: check.visit.count_failed(check.number) for check in list_checks(test)}
+    if min(before.values()) >= WANTED_FAILURES:
+        return set()
+    echo_progress("The programs are those that failed, so their failed visits are measured first")
+    repeat_with_progress(test, may_be_fixed=True)
+    return {
+        check.number
+        for check in list_checks(test)
+        if check.visit.count_failed(check.number) > before[check.number]
+    }
+
+
+def _verify_findings(
+    test: FailedTest, failure: SavedFailure, options: CampaignOptions, recurred: set[int]
+) -> int:
+    """Print a verdict for each finding of a test, and return the exit code of them all."""
+    search = verify_visits(test, options, failure.scope, recurred)
+    result: VisitsResult = run_search(search, VisitsPrinter().print_event)
+    for plan, outcome in result.deciding_runs:
+        summary.print_run_summary(outcome, plan, more_follows=True)
+    exit_codes = []
+    for check in result.checks:
+        fields = _explain_check(test, check, options)
+        if check is result.checks[-1]:
+            fields["Build"] = _describe_build(result.build, failure)
+        title = f"{check.number}. {check.finding.symptom.name} in {check.visit.label}"
+        exit_codes.append(_print_verdict(title, _get_exit_code(check.verdict), fields))
+    return min(exit_codes, key=_PRECEDENCE.index)
+
+
+def _verify_plan(failure: SavedFailure, options: CampaignOptions) -> int:
+    search = verify_search(failure, options)
     result: VerifyResult = run_search(search, _ProgressPrinter(failure).print_event)
     if result.deciding_run:
         plan, outcome = result.deciding_run
         summary.print_run_summary(outcome, plan, more_follows=True)
     fields = _explain_result(failure, result, options)
-    fields["Build"] = str(result.build)
-    if result.build.has_same_programs(failure.build):
-        fields["Build"] += " (the programs of the run that failed)"
-    return _print_verdict(failure, _EXIT_CODES.get(result.verdict, EXIT_CANNOT_TELL), fields)
+    fields["Build"] = _describe_build(result.build, failure)
+    return _print_verdict(str(failure.signature), _get_exit_code(result.verdict), fields)
+
+
+def _get_exit_code(verdict: FixVerdict | None) -> int:
+    return _EXIT_CODES.get(verdict, EXIT_CANNOT_TELL)
+
+
+def _describe_build(build: ProgramBuild, failure: SavedFailure) -> str:
+    if build.has_same_programs(failure.build):
+        return f"{build} (the programs of the run that failed)"
+    return str(build)
 
 
 class _ProgressPrinter:
@@ -86,53 +164,44 @@ class _ProgressPrinter:
         self._failure = failure
         self._timer = LineTimer()
         self._progress: VerifyProgress | None = None
-        self._started_s = time.monotonic()
 
     def print_event(self, event: SearchEvent) -> None:
         if isinstance(event, VerifyProgress):
             if self._progress is None:
-                self._print_goal(event.needed)
+                self._print_goal(event)
             self._progress = event
         elif isinstance(event, CampaignProgress) and self._progress:
             if sys.stderr.isatty() or self._timer.restart_if_due():
-                elapsed_s = time.monotonic() - self._started_s
-                time_left = describe_time_left(self._progress, elapsed_s)
-                echo_progress(_describe_progress(self._progress) + time_left, err=True)
+                text = _describe_progress(self._progress)
+                if time_left_s := self._progress.time_left_s:
+                    text += f"; {format_estimate(time_left_s)} left"
+                echo_progress(text, err=True)
 
-    def _print_goal(self, needed: int) -> None:
+    def _print_goal(self, progress: VerifyProgress) -> None:
         failure = self._failure
-        echo_progress(
-            f"{failure.plan_file} failed in {failure.rate}, so a fix needs "
-            f"{pluralize(needed, 'passing run')}"
-        )
-        if needed > MANY_RUNS:
-            command = shlex.join([executable_name(), "shrink", str(failure.run_dir)])
-            chaos = shlex.join([executable_name(), "chaos", str(failure.plan_file)])
-            echo_progress(
-                f"To need fewer, first run `{command}` with the build that failed. If you have, "
-                f"run `{chaos}` with it: a few runs cannot show how often a plan fails."
-            )
+        echo_progress(f"{failure.plan_file} {_describe_goal(failure, progress)}")
+        if progress.needed > MANY_RUNS:
+            echo_progress(f"To need fewer, {_advise_measuring(failure.run_dir)}.")
 
 
-def _describe_progress(progress: VerifyProgress) -> str:
-    percent = math.floor(1000 * (1 - progress.chance)) / 10
-    text = f"{progress.passed:,} of {progress.needed:,} runs passed, confidence {percent:g}%"
-    if progress.original_needed:
-        text += f"; {progress.original_passed} of {progress.original_needed} of the original plan"
+def _describe_goal(failure: SavedFailure, progress: VerifyProgress) -> str:
+    text = f"failed in {failure.rate}, so a fix needs {pluralize(progress.needed, 'passing run')}"
+    if progress.time_left_s:
+        text += f", which take {format_estimate(progress.time_left_s)}"
     return text
 
 
-def describe_time_left(progress: VerifyProgress, elapsed_s: float) -> str:
-    """Return a clause on how long the remaining runs will take at this rate, or "".
+def _advise_measuring(run_dir: Path) -> str:
+    command = shlex.join([executable_name(), "shrink", str(run_dir)])
+    return f"run `{command}` with the build that failed, or `chaos` on its shrunk plan"
 
-    >>> describe_time_left(VerifyProgress(3, 39, 0.5, 0, 1), elapsed_s=40)
-    '; about 8 min left'
-    """
-    remaining = progress.needed - progress.passed
-    if not progress.passed or remaining <= 0:
-        return ""
-    minutes = math.ceil(elapsed_s / progress.passed * remaining / 60)
-    return f"; about {minutes:,} min left"
+
+def _describe_progress(progress: VerifyProgress) -> str:
+    confidence = format_confidence(progress.chance)
+    text = f"{progress.passed:,} of {progress.needed:,} runs passed, {confidence}"
+    if progress.original_needed:
+        text += f"; {progress.original_passed} of {progress.original_needed} of the original plan"
+    return text
 
 
 def _explain_result(
@@ -148,19 +217,67 @@ def _explain_result(
             }
         case FixVerdict.STILL_FAILING:
             return {"Reason": f"it occurred again after {pluralize(result.run_count, 'run')}"}
+        case FixVerdict.TOO_LONG:
+            goal = f"the plan {_describe_goal(failure, result.progress)}"
+            return _explain_refusal(goal, failure.run_dir, options)
+    return _explain_interruption(result.verdict, evidence, options)
+
+
+def _explain_check(
+    test: FailedTest, check: FindingCheck, options: CampaignOptions
+) -> dict[str, str]:
+    rate = describe_rate(check)
+    match check.verdict:
+        case FixVerdict.FIXED:
+            return {
+                "Before": f"recurred in {rate}",
+                "Now": f"{describe_passes(check)}; the whole test did not show it either",
+            }
+        case FixVerdict.STILL_FAILING if check.passed_visits:
+            visits = pluralize(check.passed_visits, "passing visit")
+            return {"Reason": f"it occurred again, after at least {visits}"}
+        case FixVerdict.STILL_FAILING:
+            return {"Reason": "it occurred again"}
+        case FixVerdict.NOT_MEASURED:
+            return {
+                "Reason": "its visit alone has never shown it, so passing visits would say nothing",
+                "Next": _advise_measuring(check.visit.run_dir),
+            }
+        case FixVerdict.TOO_LONG:
+            goal = (
+                f"it recurred in {rate}, so a fix needs "
+                f"{pluralize(check.needed_visits, 'passing visit')}, which take "
+                f"{format_estimate(estimate_time_s(test, [check]))}"
+            )
+            return _explain_refusal(goal, check.visit.run_dir, options)
+    return _explain_interruption(check.verdict, describe_passes(check), options)
+
+
+def _explain_refusal(goal: str, run_dir: Path, options: CampaignOptions) -> dict[str, str]:
+    limit = format_duration(options.max_time)
+    return {
+        "Reason": f"{goal}; that does not fit into --max-time ({limit})",
+        "Next": f"raise --max-time, or {_advise_measuring(run_dir)}",
+    }
+
+
+def _explain_interruption(
+    verdict: FixVerdict | None, evidence: str, options: CampaignOptions
+) -> dict[str, str]:
+    match verdict:
         case FixVerdict.MACHINE_ERROR:
             return {"Reason": "the run above has an error that any other build would have too"}
         case FixVerdict.OTHER_FAILURE:
             reason = "the run above has another failure, which may hide this one or share its cause"
         case FixVerdict.NO_VERDICTS:
             reason = "too many runs neither passed nor showed this failure, like the one above"
-        case FixVerdict.TOO_FEW_RUNS:
+        case _:
             reason = f"--max-time ({format_duration(options.max_time)}) was too short"
     return {"Reason": reason, "So far": evidence}
 
 
-def _print_verdict(failure: SavedFailure, exit_code: int, fields: dict[str, str]) -> int:
-    heading = f"{_LABELS[exit_code]}  {sanitize_line(str(failure.signature))}"
+def _print_verdict(title: str, exit_code: int, fields: dict[str, str]) -> int:
+    heading = f"{_LABELS[exit_code]}  {sanitize_line(title)}"
     color = STATUS_COLORS.get(exit_code, STATUS_COLORS[EXIT_UNKNOWN])
     echo(format_block(heading, format_fields(fields)), color=color)
     return exit_code

@@ -1,0 +1,131 @@
+"""What `weaklink run` and `weaklink verify` print about repeating the visits of a failed test."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.log import log_warning
+from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.cli.progress import LineTimer, show_activity
+from weaklink.harness.cli.terminal import echo_progress
+from weaklink.harness.report.text.estimates import format_confidence, format_estimate
+from weaklink.harness.results.repro_command import format_verify_command
+from weaklink.harness.search.events import CampaignProgress, SearchEvent
+from weaklink.harness.search.failed_visits import (
+    FailedTest,
+    FailedVisit,
+    load_failed_test,
+    repeat_failed_visits,
+)
+from weaklink.harness.search.verify_visits import (
+    FindingCheck,
+    VisitsProgress,
+    estimate_time_s,
+    list_checks,
+)
+
+
+def repeat_with_progress(test: FailedTest, *, may_be_fixed: bool) -> None:
+    """Measure how often the findings of a test recur. An error only leaves them unmeasured."""
+    with ExitStack() as stack:
+
+        def show(visit: FailedVisit) -> None:
+            stack.close()
+            failed = min(map(visit.count_failed, visit.findings))
+            text = f"  repeating {visit.label}, for `verify`: {pluralize(failed, 'failure')} so far"
+            stack.enter_context(show_activity(sanitize_line(text)))
+
+        try:
+            repeat_failed_visits(test, show, may_be_fixed=may_be_fixed)
+        except (WeaklinkError, OSError) as error:
+            log_warning(f"the failed visits could not be repeated: {error}")
+
+
+def prepare_verify(run_dir: Path, fields: dict[str, str], *, repeats_visits: bool) -> None:
+    """Add the `verify` command to the `fields` of a failed test's summary, and measure for it.
+
+    The fields are also added if the user interrupts.
+    """
+    try:
+        test = load_failed_test(run_dir)
+    except WeaklinkError:  # The summary says if files are missing.
+        return
+    if test is None:
+        return
+    command = format_verify_command(run_dir)
+    if not repeats_visits:
+        fields["Verify"] = f"{command}  # once before the fix, and once after it"
+        return
+    try:
+        repeat_with_progress(test, may_be_fixed=False)
+    finally:
+        checks = list_checks(test)
+        rates = [f"finding {check.number} in {describe_rate(check)}" for check in checks]
+        advice = "it needs `shrink` before the fix"
+        if measured := [check for check in checks if check.verdict is None]:
+            advice = f"after the fix; takes {format_estimate(estimate_time_s(test, measured))}"
+        fields["Recurred"] = ", ".join(rates)
+        fields["Verify"] = f"{command}  # {advice}"
+
+
+def describe_rate(check: FindingCheck) -> str:
+    """Return how often a finding recurred with the build that failed, such as "5 of 6 visits"."""
+    failed = check.visit.count_failed(check.number)
+    return f"{failed} of {pluralize(check.visit.counts.row.decided, 'visit')}"
+
+
+def describe_passes(check: FindingCheck) -> str:
+    """Return the evidence that a finding is fixed."""
+    return (
+        f"{check.passed_visits:,} of {check.needed_visits:,} visits passed on "
+        f"{pluralize(check.passed_clusters, 'cluster')}, {format_confidence(check.chance)}"
+    )
+
+
+class VisitsPrinter:
+    """Prints what is needed, and then the progress: every few seconds, or each minute in a pipe."""
+
+    def __init__(self) -> None:
+        self._timer = LineTimer()
+        self._progress: VisitsProgress | None = None
+
+    def print_event(self, event: SearchEvent) -> None:
+        """Take the next event of the search."""
+        if isinstance(event, VisitsProgress):
+            if self._progress is None:
+                _print_goal(event)
+            self._progress = event
+        elif isinstance(event, CampaignProgress) and self._progress:
+            if sys.stderr.isatty() or self._timer.restart_if_due():
+                echo_progress(_describe_progress(self._progress), err=True)
+
+
+def _list_open(progress: VisitsProgress) -> Sequence[FindingCheck]:
+    return [check for check in progress.checks if check.verdict is None]
+
+
+def _print_goal(progress: VisitsProgress) -> None:
+    for check in _list_open(progress):
+        goal = (
+            f"Finding {check.number} ({check.finding.symptom.name}) recurred in "
+            f"{describe_rate(check)} of {check.visit.label}, so a fix needs "
+            f"{pluralize(check.needed_visits, 'passing visit')}"
+        )
+        echo_progress(sanitize_line(goal))
+    estimate = format_estimate(progress.time_left_s)
+    echo_progress(f"The whole test then runs once more. All that takes {estimate}")
+
+
+def _describe_progress(progress: VisitsProgress) -> str:
+    parts = [
+        f"finding {check.number}: {check.passed_visits:,} of {check.needed_visits:,} visits passed"
+        for check in _list_open(progress)
+        if any(check.missing)
+    ]
+    if not parts:
+        return "the visits have passed; running the whole test"
+    return f"{'; '.join(parts)}; {format_estimate(progress.time_left_s)} left"

@@ -1,0 +1,285 @@
+"""Repeat the visits in which a test failed, to learn how often they show their findings.
+
+Only the build that failed can tell that, and the user is about to replace it. `weaklink run`
+therefore measures at the end of a failed test, and `verify` later reads the counts.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.checker.interface import Verdict
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.file_names import VERIFY_DIRECTORY
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.executors.execution import run_catching_errors
+from weaklink.harness.executors.subprocess_run import run_in_user_namespace
+from weaklink.harness.plan.overrides import PlanOverrides
+from weaklink.harness.plan.parser import read_plan
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.replay.packing import load_run_result
+from weaklink.harness.results.episode_table import EpisodeFinding
+from weaklink.harness.results.fix_tracker import (
+    FixTracker,
+    track_across_builds,
+    track_unchanged_rate,
+)
+from weaklink.harness.results.lookup import find_results_directory
+from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.results.run_counts import Counts
+from weaklink.harness.results.run_directory import PLAN_FILE
+from weaklink.harness.results.run_origin import Purpose, RunOrigin, make_key
+from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.saved_table import get_runs_directory, load_table
+from weaklink.harness.results.visit_counts import VisitCounts, load_visit_counts, save_visit_counts
+from weaklink.harness.run.options import Retention, RunOptions
+from weaklink.harness.run.series import LATER_TIME_LIMIT, plan_failing_episode
+from weaklink.nemesis.episodes.visits import list_visits
+
+# Each failure costs a fresh cluster. After 3 of 3, a fix needs 99 passing visits, after 5 of 5 it
+# needs 53, and further failures save fewer visits than they cost.
+WANTED_FAILURES = 5
+# For how long a cluster repeats the visit. A cluster without the finding is followed by a longer
+# one, because some bugs need an older cluster. The first is brief, because some workloads show a
+# failure only in their final reads. A finding that all of these miss in a row is too rare.
+CLUSTER_LENGTHS = (LATER_TIME_LIMIT, 8 * SECOND, 16 * SECOND)
+# No cluster starts once the repetitions have taken as long as the test, or this long if that is
+# more. It suffices for several findings of a server that starts in seconds.
+MIN_REPEAT_TIME_S = 120
+_SEED_COUNT = 1_000_000_000
+
+
+class VisitPlan(Struct, frozen=True):
+    """A plan with one visit. If that `is_final`, it stops nodes for good, and cannot repeat."""
+
+    plan: Plan
+    is_final: bool
+
+    def plan_cluster(self, seed: int, length: Nanos) -> Plan:
+        """Return the plan of a run that repeats the visit for this long, if it can."""
+        time_limit = LATER_TIME_LIMIT if self.is_final else max(LATER_TIME_LIMIT, length)
+        return replace(self.plan, seed=seed, time_limit=time_limit)
+
+
+class FailedVisit(Struct):
+    """A visit of a saved run, with the findings that it was the first to show.
+
+    Attributes:
+        run_dir: The run.
+        findings: The findings, by their numbers in the test.
+        counts: How often they have recurred.
+    """
+
+    run_dir: Path
+    findings: dict[int, EpisodeFinding]
+    counts: VisitCounts
+
+    @property
+    def label(self) -> str:
+        """The episode and its target, such as "isolate leader"."""
+        first = next(iter(self.findings.values()))
+        return first.visit.partition(" (")[0] or first.episodes[0]
+
+    def count_failed(self, number: int) -> int:
+        """Return how many repetitions have shown the finding with this number."""
+        return self.counts.count_failed(self.findings[number])
+
+    def track_visits(self, number: int) -> FixTracker:
+        """Return what decides how many passing visits show that a finding is fixed."""
+        return track_across_builds(self.count_failed(number), self.counts.row.decided)
+
+    def count_needed(self, number: int) -> tuple[int, int]:
+        """Return how many visits must pass after a finding that has recurred, on how many clusters.
+
+        The failures may all have come from the first visit of a cluster, as when a new file is
+        not synced. The clusters alone must therefore suffice for a bug whose rate is unchanged.
+        """
+        clusters = track_unchanged_rate(self.count_failed(number), self.counts.times.clusters)
+        return (
+            self.track_visits(number).estimate_passes_needed() or 0,
+            clusters.estimate_passes_needed() or 0,
+        )
+
+    def load_plan(self, overrides: PlanOverrides) -> VisitPlan:
+        """Build the plan that repeats the visit, or raise UserError."""
+        changes = replace(overrides, seed=None, test_count=1).to_list()
+        built = load_built_plan(self.run_dir / PLAN_FILE, changes, warns=False)
+        plan = plan_failing_episode(built.plan, built.system, next(iter(self.findings.values())))
+        return VisitPlan(plan, any(visit.is_final for visit in list_visits(plan, built.system)))
+
+
+class FailedTest(Struct, frozen=True):
+    """A saved test with episodes, as far as it concerns one of its runs.
+
+    Attributes:
+        visits: Those of the findings that are to be verified.
+        known: All findings of the test, also those that are accepted or only unknown.
+        run_dirs: Its runs that still exist, in order.
+        episodes: The episodes that it has begun.
+        duration_s: How long it took.
+        build: What it tested.
+    """
+
+    visits: Sequence[FailedVisit]
+    known: Sequence[EpisodeFinding]
+    run_dirs: Sequence[Path]
+    episodes: Sequence[str]
+    duration_s: float
+    build: ProgramBuild
+
+    def list_failure_counts(self) -> list[int]:
+        """Return how often each finding has recurred."""
+        return [visit.count_failed(number) for visit in self.visits for number in visit.findings]
+
+
+def load_failed_test(run_dir: Path) -> FailedTest | None:
+    """Read the findings of a run, or of all runs of its test if it is the main one.
+
+    Accepted findings are left out, unless there are no others. This executes nothing that a plan
+    names.
+
+    Returns:
+        None if the run has no violation, or is not one that ends with a failed visit.
+
+    Raises:
+        UserError: If a file of the test cannot be read.
+    """
+    own_table = load_table(run_dir)
+    if not (own_table.findings and _read_saved_plan(run_dir).stops_after_failed_visit):
+        return None
+    runs_dir = get_runs_directory(run_dir)
+    main_dir = runs_dir / own_table.main_run if own_table.main_run else run_dir
+    table = load_table(main_dir)
+    main = load_run_result(main_dir)
+
+    violations = {}
+    for number, finding in enumerate(table.findings, 1):
+        is_own = main_dir == run_dir or finding.run == run_dir.resolve().name
+        if finding.verdict is Verdict.INVALID and is_own:
+            violations[number] = finding
+    if not violations:  # The run only repeats the findings of earlier ones.
+        violations = {
+            number: finding
+            for number, finding in enumerate(table.findings, 1)
+            if finding.verdict is Verdict.INVALID
+            and any(map(finding.is_repeated_by, own_table.findings))
+        }
+    if not violations or not all(finding.run for finding in violations.values()):
+        return None
+    unaccepted = {
+        number: finding
+        for number, finding in violations.items()
+        if not _is_accepted(runs_dir / finding.run, finding)
+    }
+    run_dirs = [runs_dir / Path(name).name for name in table.runs if table.has_other_runs]
+    return FailedTest(
+        _group_by_visit(runs_dir, unaccepted or violations),
+        table.findings,
+        [path for path in run_dirs if (path / PLAN_FILE).is_file()] or [main_dir],
+        [row.name for row in table.rows],
+        table.duration_s or main.duration_s,
+        main.build,
+    )
+
+
+def _read_saved_plan(run_dir: Path) -> Plan:
+    return read_plan(run_dir / PLAN_FILE, environ=UnexpandedEnviron())
+
+
+def _is_accepted(run_dir: Path, finding: EpisodeFinding) -> bool:
+    check = load_run_result(run_dir).results.get(finding.check)
+    return bool(check and check.accepted_reason)
+
+
+def _group_by_visit(runs_dir: Path, findings: dict[int, EpisodeFinding]) -> list[FailedVisit]:
+    visits: dict[tuple[str, str], FailedVisit] = {}
+    for number, finding in findings.items():
+        place = (finding.run, finding.visit)
+        if place not in visits:
+            run_dir = runs_dir / finding.run
+            visits[place] = FailedVisit(run_dir, {}, _load_counts(run_dir, finding.visit))
+        visits[place].findings[number] = finding
+    return list(visits.values())
+
+
+def _load_counts(run_dir: Path, label: str) -> VisitCounts:
+    """Return the counts of a visit. They are empty if its plan has been edited since."""
+    plan = _read_saved_plan(run_dir)
+    origin = RunOrigin(make_key(plan), Purpose.VERIFY)
+    empty = VisitCounts(Counts(origin, plan.name, label))
+    return next(filter(empty.is_same_visit, load_visit_counts(run_dir)), empty)
+
+
+def shows_finding(result: RunResult, finding: EpisodeFinding) -> bool:
+    """Return whether a run, or a test, has a finding again."""
+    return any(map(finding.is_repeated_by, result.episode_table.findings))
+
+
+def repeat_failed_visits(
+    test: FailedTest, on_progress: Callable[[FailedVisit], None], *, may_be_fixed: bool
+) -> None:
+    """Repeat each visit until its findings have recurred often enough, and save its counts.
+
+    The visits share the time equally. `on_progress` is called before each cluster. If the build
+    `may_be_fixed`, in a file that its digest does not cover, nothing counts until a finding recurs.
+
+    Raises:
+        UserError: If a plan cannot be built.
+        OSError: If the counts cannot be saved.
+    """
+    end_s = time.monotonic() + max(MIN_REPEAT_TIME_S, test.duration_s)
+    for position, visit in enumerate(test.visits):
+        now_s = time.monotonic()
+        share_s = (end_s - now_s) / (len(test.visits) - position)
+        _repeat_visit(visit, test.build, now_s + share_s, on_progress, may_be_fixed=may_be_fixed)
+
+
+def _repeat_visit(
+    visit: FailedVisit,
+    build: ProgramBuild,
+    end_s: float,
+    on_progress: Callable[[FailedVisit], None],
+    *,
+    may_be_fixed: bool,
+) -> None:
+    """Count clusters until the time is up, each finding has enough failures, or none recurs."""
+    plan = visit.load_plan(PlanOverrides())
+    options = RunOptions(
+        results_dir=find_results_directory(visit.run_dir) / VERIFY_DIRECTORY,
+        retention=Retention.NONE,
+        findings_only=True,
+        is_cancelable=True,
+    )
+    rng = Random(f"{plan.plan.seed} {visit.counts.times.clusters}")
+    counts = visit.counts
+    misses = 0
+    length = CLUSTER_LENGTHS[0]
+    while misses < len(CLUSTER_LENGTHS) and time.monotonic() < end_s:
+        wanted = [
+            finding
+            for finding in visit.findings.values()
+            if counts.count_failed(finding) < WANTED_FAILURES
+        ]
+        if not wanted:
+            return
+        on_progress(visit)
+        length = max(length, CLUSTER_LENGTHS[misses])
+        cluster = plan.plan_cluster(rng.randrange(_SEED_COUNT), length)
+        result = run_in_user_namespace(partial(run_catching_errors, options=options), cluster)
+        if result.error or result.build.has_other_programs(build):
+            return
+        shown = [finding for finding in visit.findings.values() if shows_finding(result, finding)]
+        counts = counts.add_run(result, shown)
+        misses = 0 if any(finding in shown for finding in wanted) else misses + 1
+        may_be_fixed = may_be_fixed and not shown
+        if not may_be_fixed:
+            visit.counts = counts
+            save_visit_counts(visit.run_dir, counts)

@@ -1,0 +1,275 @@
+"""`weaklink verify` decides on each finding of a failed test, without any step in between."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from weaklink.checker.interface import CheckResult
+from weaklink.checker.proof.findings import Finding
+from weaklink.harness.base.exit_codes import EXIT_CANNOT_TELL, EXIT_FAILED, EXIT_OK, EXIT_USAGE
+from weaklink.harness.build.episode_stage import EpisodeStage
+from weaklink.harness.check.run_checks import start_checks
+from weaklink.harness.cli.main import main
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.program_build import ProgramBuild
+from weaklink.harness.results.visit_counts import VISIT_COUNTS_FILE
+from weaklink.harness.search.failed_visits import WANTED_FAILURES, load_failed_test
+
+EPISODES = ("first", "second", "third")
+NEEDED_VISITS = 53  # After five failures in five visits.
+NEEDED_CLUSTERS = 8
+# Findings about answers, and one about the replicas.
+STALE, DUPLICATE, DIVERGED = "element-stale", "element-duplicated", "replicas-diverged"
+LATEST = Path("results/latest")
+
+# Returns the code that a visit shows, given its episode and its number on the cluster, or "".
+Bug = Callable[[str, int], str]
+
+
+def in_episodes(**codes: str) -> Bug:
+    return lambda episode, number: codes.get(episode, "")
+
+
+class Project:
+    """A simulated system whose bugs a test dictates. Each call of `edit` makes another build.
+
+    Attributes:
+        clusters: The episodes that each cluster of the latest command has visited.
+    """
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+        self.clusters: list[list[str]] = []
+        self.output = ""
+        self._capsys = capsys
+        self._bug = in_episodes()
+        self._digest = 0
+        self._code = ""
+        run_visit = EpisodeStage._run_visit
+
+        def identify_build(plan: Plan, test: Any) -> ProgramBuild:
+            self.clusters.append([])
+            self._code = ""
+            return ProgramBuild(digest=f"{self._digest:064x}")
+
+        def visit_and_fail(stage: EpisodeStage, visit: Any) -> Any:
+            outcome = yield from run_visit(stage, visit)
+            self.clusters[-1].append(visit.name)
+            self._code = self._bug(visit.name, len(self.clusters[-1]))
+            if self._code:
+                stage.report_crash()
+            return outcome
+
+        def check(run: Any) -> Any:
+            suite, results = start_checks(run)
+            if self._code:
+                results["data"] = CheckResult.invalid(Finding(self._code, "a bug"))
+            return suite, results
+
+        monkeypatch.setattr(EpisodeStage, "_run_visit", visit_and_fail)
+        monkeypatch.setattr("weaklink.harness.run.run_plan.start_checks", check)
+        monkeypatch.setattr("weaklink.harness.run.run_plan.identify_build", identify_build)
+        monkeypatch.setattr("weaklink.harness.run.run_plan._should_replay", lambda *_: False)
+        monkeypatch.setattr("weaklink.harness.run.saving.RunSaver._needs_report", lambda *_: False)
+        monkeypatch.setattr("weaklink.harness.run.saved_report._revise_report", lambda _, run: run)
+        monkeypatch.setattr(
+            "weaklink.harness.cli.commands.verify.has_unchanged_programs",
+            lambda build: int(build.digest, 16) == self._digest,
+        )
+        slow = {"fault": "slow", "targets": "n1", "delay": "1ms", "duration": "500ms"}
+        plan = {
+            "system": "toy",
+            "nodes": 1,
+            "workload": "register",
+            "nemesis": [{"episode": name, **slow} for name in EPISODES],
+            "concurrency": 1,
+            "rate": 10,
+            "time_limit": "1ms",
+            "thresholds": {"min_ok_ops": 0, "min_ok_ops_during_faults": 0},
+        }
+        Path("a.yaml").write_text(yaml.safe_dump(plan))
+
+    def edit(self, bug: Bug) -> None:
+        self._bug = bug
+        self._digest += 1
+
+    def fail(self, bug: Bug, *options: str) -> None:
+        self.edit(bug)
+        assert self._run("run", "a.yaml", *options) == EXIT_FAILED
+
+    def verify(self, *options: str, run: str = "latest") -> int:
+        return self._run("verify", run, "--seed", "1", "--jobs", "1", *options)
+
+    def list_verdicts(self) -> list[str]:
+        labels = ("FIXED", "NOT FIXED", "CANNOT TELL")
+        headings = [line.split("  ")[0] for line in self.output.splitlines()]
+        return [heading for heading in headings if heading in labels]
+
+    def _run(self, *arguments: str) -> int:
+        self.clusters.clear()
+        exit_code = main(list(arguments))
+        self.output = self._capsys.readouterr().out
+        return exit_code
+
+
+@pytest.fixture
+def project(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    in_process_runs: None,
+) -> Project:
+    monkeypatch.chdir(tmp_path)
+    return Project(monkeypatch, capsys)
+
+
+def count_failures() -> list[int]:
+    test = load_failed_test(LATEST)
+    assert test
+    return test.list_failure_counts()
+
+
+@pytest.mark.quick
+def test_fix_is_verified_straight_after_the_failed_test(project: Project) -> None:
+    project.fail(in_episodes(second=STALE))
+    assert f"weaklink verify results/a/{LATEST.resolve().name}" in project.output
+    assert project.clusters[-WANTED_FAILURES:] == [["second"]] * WANTED_FAILURES
+
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_OK
+    *repetitions, whole_test = project.clusters
+    assert whole_test == list(EPISODES)
+    assert {name for cluster in repetitions for name in cluster} == {"second"}
+    assert NEEDED_VISITS <= sum(map(len, repetitions)) < 2 * NEEDED_VISITS
+    assert NEEDED_CLUSTERS <= len(repetitions) < 2 * NEEDED_CLUSTERS
+
+
+def test_bug_that_became_rarer_is_not_fixed(project: Project) -> None:
+    project.fail(in_episodes(second=STALE))
+    project.edit(lambda *_: STALE if sum(map(len, project.clusters)) == NEEDED_VISITS else "")
+    assert project.verify() == EXIT_FAILED
+
+
+def test_bug_of_a_new_cluster_gets_enough_new_clusters(project: Project) -> None:
+    project.fail(lambda episode, number: STALE if number == 1 and episode == "first" else "")
+    project.edit(lambda *_: STALE if len(project.clusters) == NEEDED_CLUSTERS else "")
+    assert project.verify() == EXIT_FAILED
+    assert project.clusters[-1] == ["first"] and len(project.clusters[-2]) > 1
+
+
+def test_bug_of_an_old_cluster_is_measured_and_found_on_old_clusters(project: Project) -> None:
+    def bug(episode: str, number: int) -> str:
+        is_old = number >= 7 or "first" in project.clusters[-1]
+        return STALE if episode == "third" and is_old else ""
+
+    project.fail(bug)
+    assert count_failures() == [WANTED_FAILURES]
+    project.edit(bug)
+    assert project.verify() == EXIT_FAILED
+    assert project.clusters == [["third"] * 7]
+
+
+def test_fix_of_only_the_first_episode_is_no_fix(project: Project) -> None:
+    project.fail(in_episodes(first=STALE, third=STALE))
+    project.edit(in_episodes(third=STALE))
+    assert project.verify() == EXIT_FAILED
+
+
+@pytest.mark.parametrize("episode", ["second", "third"])
+def test_new_failure_may_share_the_cause(project: Project, episode: str) -> None:
+    project.fail(in_episodes(second=STALE))
+    project.edit(in_episodes(**{episode: DUPLICATE}))
+    assert project.verify() == EXIT_CANNOT_TELL
+
+
+def test_each_finding_gets_a_verdict(project: Project) -> None:
+    project.fail(in_episodes(first=STALE, third=DUPLICATE))
+    project.edit(in_episodes(first=STALE))
+    assert project.verify() == EXIT_FAILED
+    assert project.list_verdicts() == ["NOT FIXED", "FIXED"]
+
+    test = load_failed_test(LATEST)
+    assert test and project.verify(run=str(test.visits[1].run_dir)) == EXIT_OK
+    assert project.list_verdicts() == ["FIXED"]
+
+
+@pytest.mark.parametrize(("known", "verdict"), [(STALE, "CANNOT TELL"), (DIVERGED, "FIXED")])
+def test_visit_with_a_known_finding_counts_only_if_it_cannot_hide_the_other(
+    project: Project, known: str, verdict: str
+) -> None:
+    project.fail(in_episodes(first=known, third=DUPLICATE))
+    project.edit(in_episodes(first=known, third=known))
+    assert project.verify() == EXIT_FAILED
+    assert project.list_verdicts() == ["NOT FIXED", verdict]
+
+
+def test_finding_that_its_visit_alone_never_shows_is_not_called_fixed(project: Project) -> None:
+    def bug(episode: str, number: int) -> str:
+        if episode == "third" and "second" in project.clusters[-1]:
+            return DUPLICATE
+        return STALE if episode == "first" else ""
+
+    project.fail(bug)
+    assert count_failures() == [WANTED_FAILURES, 0]
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_CANNOT_TELL
+    assert project.list_verdicts() == ["FIXED", "CANNOT TELL"]
+
+
+def test_what_cannot_finish_does_not_start(project: Project) -> None:
+    project.fail(in_episodes(second=STALE))
+    path = LATEST / VISIT_COUNTS_FILE
+    saved = json.loads(path.read_text())
+    saved["visits"][0]["times"] |= {"visits_s": 5 * 3600, "setup_s": 0}
+    path.write_text(json.dumps(saved))
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_CANNOT_TELL
+    assert not project.clusters and "about 3 days" in project.output
+
+
+def test_verify_measures_what_a_hurried_test_has_left_out(project: Project) -> None:
+    project.fail(in_episodes(second=STALE), "--fail-fast")
+    assert len(project.clusters) == 1 and "weaklink verify" in project.output
+    assert project.verify() == EXIT_FAILED
+    assert count_failures() == [WANTED_FAILURES]
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_OK
+    assert project.clusters[-1] == ["first", "second"]
+
+
+def test_build_that_changes_meanwhile_is_not_counted(project: Project) -> None:
+    def bug(episode: str, number: int) -> str:
+        if len(project.clusters) == 3:
+            project.edit(bug)
+        return STALE if episode == "third" else ""
+
+    project.fail(bug)
+    assert count_failures() == [2]
+
+
+def test_interrupt_keeps_the_summary_and_the_counts(
+    project: Project, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def bug(episode: str, number: int) -> str:
+        if len(project.clusters) == 4:
+            raise KeyboardInterrupt
+        return STALE if episode == "third" else ""
+
+    project.edit(bug)
+    assert main(["run", "a.yaml"]) not in (EXIT_OK, EXIT_FAILED)
+    assert "weaklink verify" in capsys.readouterr().out
+    assert count_failures() == [2]
+
+
+def test_counts_of_an_edited_plan_are_void_and_damaged_ones_are_refused(project: Project) -> None:
+    project.fail(in_episodes(third=STALE))
+    plan_file = LATEST / "plan.yaml"
+    plan_file.write_text(plan_file.read_text().replace("500ms", "50ms"))
+    assert count_failures() == [0]
+    (LATEST / VISIT_COUNTS_FILE).write_text('{"format_version": 1, "visits": [3]}')
+    assert project.verify() == EXIT_USAGE
