@@ -115,6 +115,7 @@ IO_BOUNDARY = (
     "weaklink.apps.sweep.scenario.watcher",
     "weaklink.harness.search.shrink.saved_run",
     "weaklink.harness.search.shrink.trials",
+    "weaklink.harness.search.failed_visits",
     "weaklink.harness.search.verify",
     "weaklink.apps.sweep.admission",
     "weaklink.apps.sweep.progress",
