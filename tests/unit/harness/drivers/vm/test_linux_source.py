@@ -54,8 +54,10 @@ def tree(tmp_path: Path) -> Path:
     return tmp_path / "workspace/linux"
 
 
-def write_tarball(path: Path, files: Mapping[str, bytes]) -> str:
-    with tarfile.open(path, "w:xz", preset=0) as tarball:
+def write_tarball(
+    path: Path, files: Mapping[str, bytes], headers: Mapping[str, str] | None = None
+) -> str:
+    with tarfile.open(path, "w:xz", preset=0, pax_headers=headers) as tarball:
         link = tarfile.TarInfo("linux-1.0/kernel")
         link.type = tarfile.SYMTYPE
         link.linkname = str(path.parent)
@@ -189,3 +191,20 @@ def test_debian_mirrors_of_the_machine_follow_upstream(
     (tmp_path / "apt-get").chmod(0o755)
     mirror = f"http://a.test/debian/{linux_source.DEBIAN_PATH}"
     assert linux_source.list_sources()[1:] == [mirror]
+
+
+def test_ubuntu_gets_the_source_from_upstream_despite_failures(
+    tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv(SOURCE_VARIABLE)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (tmp_path / "apt-get").write_text("#!/bin/sh\necho http://mirror.test/ubuntu/")
+    (tmp_path / "apt-get").chmod(0o755)
+    files = {**dict.fromkeys(ONLY_UPSTREAM, b"other"), **NEEDED}
+    commit = {"comment": "0" * 40}  # `git archive` begins with this header.
+    tarball = Path(write_tarball(tmp_path / "upstream", files, commit)).read_bytes()
+    with serve(tarball, ["503", "half", "whole"]) as url:
+        monkeypatch.setattr(linux_source, "UPSTREAM_URL", url)
+        assert linux_source.list_sources() == [url]
+        fetch_source(tree)
+    assert read_tree(tree) == NEEDED
