@@ -11,6 +11,7 @@ import os
 import resource
 import shutil
 import stat
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -34,7 +35,7 @@ MIN_FILES_TO_SWEEP = 16
 class DurabilityTracker:
     """The durable state of a directory tree. Initially all its files count as empty.
 
-    The creator must call `close`.
+    The creator must call `close`. Another thread may report syncs and blind spots.
 
     Attributes:
         sync_list: The file in which the shims list syncs. Each line is a `FileId`.
@@ -47,6 +48,7 @@ class DurabilityTracker:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
         self._root = root.resolve()
         self.sync_list = Path(f"{self._root}.synced")
+        self._lock = threading.RLock()
         self._list_offset = 0
         self._files: dict[FileId, SyncedFile] = {}
         self._fds: dict[FileId, int] = {}  # They also prevent the reuse of these inodes.
@@ -65,21 +67,25 @@ class DurabilityTracker:
             path: A path that may lead to the file. One without a name can be found only so.
             span: The bytes that are synced, if not all.
         """
-        self._forget_deleted_files()
-        paths = dict(self._list_files()) if file_id == ALL_FILES else {file_id: path}
-        snapshots = []
-        for each_id, each_path in paths.items():
-            if self._open(each_id, each_path):
-                file = self._files[each_id]
-                snapshots.append((file, file.begin_sync(_read_snapshot(self._fds[each_id], span))))
-        self._sync_count += 1
-        self._running_syncs[self._sync_count] = snapshots
-        return self._sync_count
+        with self._lock:
+            self._forget_deleted_files()
+            paths = dict(self._list_files()) if file_id == ALL_FILES else {file_id: path}
+            snapshots = []
+            for each_id, each_path in paths.items():
+                if self._open(each_id, each_path):
+                    file = self._files[each_id]
+                    snapshots.append(
+                        (file, file.begin_sync(_read_snapshot(self._fds[each_id], span)))
+                    )
+            self._sync_count += 1
+            self._running_syncs[self._sync_count] = snapshots
+            return self._sync_count
 
     def end_sync(self, number: int) -> None:
         """Make the data durable that `begin_sync` remembered."""
-        for file, snapshot in self._running_syncs.pop(number, ()):
-            file.end_sync(snapshot)
+        with self._lock:
+            for file, snapshot in self._running_syncs.pop(number, ()):
+                file.end_sync(snapshot)
 
     def sync(self, file_id: FileId = ALL_FILES, path: str = "", span: range | None = None) -> None:
         """Begin and end a sync."""
@@ -98,19 +104,22 @@ class DurabilityTracker:
         if ALL_FILES in file_ids:
             self.sync()
             return
-        paths = dict(self._list_files()) if file_ids - self._files.keys() else {}
-        for file_id in file_ids & (self._files.keys() | paths.keys()):
-            self.sync(file_id, paths.get(file_id, ""))
+        with self._lock:
+            paths = dict(self._list_files()) if file_ids - self._files.keys() else {}
+            for file_id in file_ids & (self._files.keys() | paths.keys()):
+                self.sync(file_id, paths.get(file_id, ""))
 
     def begin_blind_spot(self, cause: str) -> None:
         """Record that `cause`, such as "the child process cp", may sync any file unobserved."""
-        self._blind_spots.append(cause)
+        with self._lock:
+            self._blind_spots.append(cause)
 
     def end_blind_spot(self, cause: str) -> None:
         """Make all current data durable, because `cause` may have synced it."""
-        with suppress(ValueError):  # A power failure has ended it already.
-            self._blind_spots.remove(cause)
-        self._assume_synced(cause)
+        with self._lock:
+            with suppress(ValueError):  # A power failure has ended it already.
+                self._blind_spots.remove(cause)
+            self._assume_synced(cause)
 
     def apply_power_loss(
         self, torn: bool, tear_fraction: float
@@ -122,7 +131,7 @@ class DurabilityTracker:
                 without an observed sync.
         """
         durable = Path(f"{self._root}.left")
-        with ExitStack() as stack:
+        with self._lock, ExitStack() as stack:
             files = list(self._list_files())
             for _, path in files:
                 _allow_access(path, stack)
@@ -142,7 +151,8 @@ class DurabilityTracker:
 
     def close(self) -> None:
         """Close the synced files, and delete the list of syncs."""
-        self._forget_all()
+        with self._lock:
+            self._forget_all()
         self.sync_list.unlink(missing_ok=True)
 
     def _forget_all(self) -> None:

@@ -75,6 +75,7 @@ class ForkServerKey(Struct, frozen=True):
     """Everything that the state of a fork server depends on.
 
     `withheld_variables` names the environment variables that the program has and the server lacks.
+    `reports_syncs` is that of `seccomp.popen`.
     """
 
     interpreter: tuple[str, ...]
@@ -83,6 +84,7 @@ class ForkServerKey(Struct, frozen=True):
     withheld_variables: tuple[str, ...]
     start_time: Nanos
     cwd: str
+    reports_syncs: bool
 
 
 class ForkServer:
@@ -91,6 +93,7 @@ class ForkServer:
     Attributes:
         modules: The top-level modules that it has loaded, or None if it failed to start.
         has_compiled: Whether it had to compile a module to bytecode.
+        sync_listener: The listener for the syncs of all its children, if they report them.
     """
 
     def __init__(self, key: ForkServerKey) -> None:
@@ -102,8 +105,9 @@ class ForkServer:
         self._socket.settimeout(RESPONSE_TIMEOUT_S)
         command = [*key.interpreter, str(GUEST_DIR / "weaklink_guest/fork_server.py")]
         with child_socket, tempfile.TemporaryFile() as output:
-            self._popen = seccomp.popen(
+            self._popen, self.sync_listener = seccomp.popen(
                 command,
+                reports_syncs=key.reports_syncs,
                 stdin=child_socket,
                 stdout=output,
                 stderr=output,
@@ -148,6 +152,9 @@ class ForkServer:
         After a clean exit, the CPU time of its children is accounted to this process.
         """
         self._socket.close()
+        if self.sync_listener is not None:
+            os.close(self.sync_listener)
+            self.sync_listener = None
         try:
             self._popen.wait(EXIT_TIMEOUT_S)
         except subprocess.TimeoutExpired:
@@ -186,6 +193,11 @@ class ForkedProcess:
         self.pid = pid
         self._returncode: int | None = None
 
+    def copy_sync_listener(self) -> int | None:
+        """Return a new descriptor of the server's `sync_listener`, if it has one."""
+        listener = self._server.sync_listener
+        return None if listener is None else os.dup(listener)
+
     def poll(self) -> int | None:
         """Return the exit code if `wait` has been called, and otherwise None.
 
@@ -220,6 +232,7 @@ def fork_program(
     log: str,
     start_time: Nanos,
     view: FileSystemView,
+    reports_syncs: bool,
 ) -> ForkedProcess | None:
     """Start a Python program by forking it from a server that has preloaded its imports.
 
@@ -265,6 +278,7 @@ def fork_program(
         tuple(sorted({*environment.keys() - interpreter_env.keys(), "HOME"})),
         start_time,
         os.getcwd(),  # pyenv selects the interpreter by directory.
+        reports_syncs,
     )
     launch_args = (
         python.mode,

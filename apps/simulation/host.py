@@ -28,6 +28,7 @@ from weaklink.apps.simulation.disk import DurabilityTracker
 from weaklink.apps.simulation.fork_server import GUEST_DIR, ForkedProcess
 from weaklink.apps.simulation.fs_isolation import FileSystemView
 from weaklink.apps.simulation.options import DEFAULT_START_TIME
+from weaklink.apps.simulation.raw_syncs import RawSyncWatcher
 from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
@@ -160,6 +161,7 @@ class GuestProcess:
     scheduler: SeededScheduler
     view: FileSystemView
     reaper: ReaperProcess
+    raw_syncs: RawSyncWatcher
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
         self.sim_pid = sim_pid
@@ -215,6 +217,7 @@ class GuestProcess:
         }
         self._log_path = log_path or os.devnull
         environment = {**environment, **overrides}
+        disk = self.host.disk
         with (
             open(self._log_path, "ab") as output,
             self.reaper.watch_until_exec(self.view.make_preexec_fn(cwd)) as preexec_fn,
@@ -222,7 +225,7 @@ class GuestProcess:
             start_time = self.host.start_time
             forked = (
                 fork_server.fork_program(
-                    command, environment, cwd, self._log_path, start_time, self.view
+                    command, environment, cwd, self._log_path, start_time, self.view, bool(disk)
                 )
                 if shim_path
                 else None
@@ -230,17 +233,23 @@ class GuestProcess:
             if forked:  # It is waiting to be scheduled.
                 with suppress(ProcessLookupError):
                     set_limit(forked.pid, self.reaper.mark)
-            self.popen = forked or seccomp.popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                cwd=self.view.to_real_path(cwd) or None,
-                preexec_fn=preexec_fn,
-                env=environment,
-                start_new_session=True,
-            )
+                self.popen = forked
+                sync_listener = forked.copy_sync_listener()
+            else:
+                self.popen, sync_listener = seccomp.popen(
+                    command,
+                    reports_syncs=bool(disk),
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                    cwd=self.view.to_real_path(cwd) or None,
+                    preexec_fn=preexec_fn,
+                    env=environment,
+                    start_new_session=True,
+                )
         self.track_pid(self.popen.pid)
+        if disk and sync_listener is not None:
+            self.raw_syncs.watch(sync_listener, self.popen.pid, self.host.name, disk)
 
     def track_pid(self, pid: int) -> None:
         """Record the operating system PID of the launched process, so that it can be killed.

@@ -4,23 +4,26 @@ A process that opens a real network socket is killed by SIGSYS, whether the call
 library's C code or from a child that is not simulated.
 
 The filter is installed in the thread that starts the program, and all descendants inherit it. This
-requires no privileges.
+requires no privileges. A second filter can report syncs to raw_syncs.py.
 """
 
 from __future__ import annotations
 
 import ctypes
 import functools
+import os
 import platform
 import signal
 import socket
 import struct
 import subprocess
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from weaklink.apps.simulation import raw_syncs
+from weaklink.harness.drivers.live.disks import seccomp_filter
 from weaklink.harness.drivers.live.processes.libc import LIBC
 
 SIGSYS_EXIT_CODE = -signal.SIGSYS
@@ -43,14 +46,35 @@ _TRAP = 0x00030000
 _DENY = 0x00050000 | 13  # Fails the call with EACCES.
 
 
-def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
+def popen(
+    *args: Any, reports_syncs: bool, **kwargs: Any
+) -> tuple[subprocess.Popen[bytes], int | None]:
     """Start a subprocess that cannot open real network sockets, and that has no ASLR.
 
-    The arguments are those of `subprocess.Popen`.
+    The other arguments are those of `subprocess.Popen`.
+
+    Returns:
+        The process, and if it reports its syncs, their listener, which the caller must close.
     """
+
+    def start() -> tuple[subprocess.Popen[bytes], int | None]:
+        listener = _create_sync_listener() if reports_syncs else None
+        try:
+            return subprocess.Popen(*args, **kwargs), listener
+        except BaseException:
+            if listener is not None:
+                os.close(listener)
+            raise
+
     with ThreadPoolExecutor(1, "confined", _install_filter) as executor:
-        start: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
-        return executor.submit(start, *args, **kwargs).result()
+        return executor.submit(start).result()
+
+
+def _create_sync_listener() -> int | None:
+    if not seccomp_filter.unavailable_reason():
+        with suppress(OSError):  # For example, a container's runtime has a listener already.
+            return seccomp_filter.create_listener(raw_syncs.build_filter(), _FLAG_SPEC_ALLOW)
+    return None
 
 
 @functools.cache

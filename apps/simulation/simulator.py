@@ -33,6 +33,7 @@ from weaklink.apps.simulation.host import GuestMessage, GuestProcess, VirtualHos
 from weaklink.apps.simulation.initial_data import populate_data_directory
 from weaklink.apps.simulation.network import SocketNetwork
 from weaklink.apps.simulation.options import DEFAULT_START_TIME
+from weaklink.apps.simulation.raw_syncs import RawSyncWatcher
 from weaklink.apps.simulation.scheduler import SeededScheduler
 from weaklink.apps.simulation.workspace import SimulationWorkspace
 from weaklink.harness.base.durations import MS, US, Nanos
@@ -129,6 +130,7 @@ class ProcessSimulator:
         self._handlers = self._requests.handlers | self.network.handlers | self.debugger.handlers
         self._workspace = SimulationWorkspace()
         self._reaper = ReaperProcess()  # For children that are not simulated.
+        self._raw_syncs = RawSyncWatcher()
         self.directory = self._workspace.path
         self._acceptor = GuestAcceptor(self, self._workspace, seed, fsync)
         self.view = FileSystemView(Path(self.directory), run_dir, isolates_writes=isolates_writes)
@@ -168,6 +170,7 @@ class ProcessSimulator:
         """Kill every process, and remove the workspace directory."""
         self.kill_all()
         self._reaper.close()
+        self._raw_syncs.close()
         self._requests.restore_terminal()
         for host in self.hosts.values():
             if host.disk:
@@ -381,6 +384,7 @@ class ProcessSimulator:
         process.scheduler = self.scheduler
         process.view = self.view
         process.reaper = self._reaper
+        process.raw_syncs = self._raw_syncs
         self.processes[process.sim_pid] = process
         return process
 

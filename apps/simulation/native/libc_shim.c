@@ -5,7 +5,8 @@
  * time, and the control files of the node's clock and disk, which have the same format as on
  * live nodes. Calls that must block or notify the simulator are forwarded to libc_hooks.py.
  * Until Python has set the time, all calls but syncs are real. Raw system calls, except getrandom
- * and syncs through syscall(2), and writes through stdio are not intercepted. */
+ * and syncs through syscall(2), and writes through stdio are not intercepted. raw_syncs.py follows
+ * the syncs that bypass this library. */
 #define _GNU_SOURCE
 #include <aio.h>
 #include <dlfcn.h>

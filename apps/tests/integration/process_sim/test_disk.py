@@ -176,9 +176,10 @@ libc.pthread_create(ctypes.byref(thread), None, libc.fsync, ctypes.c_void_p(writ
 libc.pthread_join(thread, None)
 write("b")
 """
-POSIX_AIO_SYNC = """
-request = (ctypes.c_int * 64)(write("a"))
-assert libc.aio_fsync(os.O_SYNC, request) == 0
+POSIX_AIO_WRITE = """
+write("a")
+request = (ctypes.c_int * 64)(os.open("a", os.O_WRONLY | os.O_DSYNC))
+assert libc.aio_write(request) == 0
 """
 
 
@@ -191,10 +192,12 @@ assert libc.aio_fsync(os.O_SYNC, request) == 0
         ("os.fsync(write('../a')); os.rename('../a', 'a'); write('b')", "a", []),
         ("subprocess.run(['true']); write('a')", "", []),
         ("fd = write('a'); subprocess.run(['true']); os.fsync(fd)", "a", []),
-        ("write('a'); subprocess.run(['sync', 'a']); write('b')", "a", ["the child process sync"]),
+        ("write('a'); subprocess.run(['sync', 'a']); write('b')", "a", []),
+        ("write('a'); subprocess.run(['true']); write('b')", "a", ["the child process true"]),
+        ("ctypes.CDLL('libc.so.6').fsync(write('a')); write('b')", "a", []),
         (NATIVE_THREAD_SYNC, "a", []),
         (STDIO_WRITE, "a", ["a stdio stream with O_SYNC or O_DSYNC"]),
-        (POSIX_AIO_SYNC, "a", ["POSIX AIO"]),
+        (POSIX_AIO_WRITE, "a", ["POSIX AIO"]),
     ],
 )
 def test_data_survives_if_it_was_synced_or_if_a_cause_is_named(
@@ -203,6 +206,52 @@ def test_data_survives_if_it_was_synced_or_if_a_cause_is_named(
     assert cut_power_after(tmp_path, [sys.executable, "-c", PRELUDE + code]) == causes
     files = read_files(tmp_path / "data")
     assert files == {name: "data" if name in kept else "" for name in files} and "a" in files
+
+
+# `raw` makes a system call with its own instruction, as Go code does.
+RAW_CALL = """
+import mmap
+code = mmap.mmap(-1, 4096, prot=mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
+# Move the number to rax and three arguments to their registers, then `syscall` and `ret`.
+code.write(bytes.fromhex("4889f8 4889f7 4889d6 4889ca 0f05 c3"))
+def locate(memory):
+    return ctypes.addressof(ctypes.c_char.from_buffer(memory))
+raw = ctypes.CFUNCTYPE(ctypes.c_long, ctypes.c_long, *[ctypes.c_void_p] * 3)(locate(code))
+WRITE, OPEN, MSYNC, FSYNC, FDATASYNC, SYNC = 1, 2, 26, 74, 75, 162
+"""
+RAW_MSYNC = """
+write("a")
+pages = mmap.mmap(os.open("a", os.O_RDWR), 4)
+assert raw(MSYNC, locate(pages), 4, 4) == 0
+write("b")
+"""
+RAW_SYNCHRONOUS_WRITE = """
+os.close(os.open("a", os.O_CREAT))
+assert raw(WRITE, raw(OPEN, b"a", os.O_WRONLY | os.O_DSYNC, 0), b"data", 4) == 4
+"""
+
+
+@needs_cc
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="needs x86-64")
+@pytest.mark.parametrize("launcher", [[], ["sh", "-c", '"$@"', "sh"]], ids=["forked", "script"])
+@pytest.mark.parametrize(
+    ("code", "unseen_call"),
+    [
+        ("assert raw(FSYNC, write('a'), 0, 0) == 0; write('b')", ""),
+        ("fd = write('a'); raw(FDATASYNC, fd, 0, 0); os.write(fd, b'lost')", ""),
+        ("write('a'); raw(SYNC, 0, 0, 0); write('b'); assert raw(FSYNC, 999, 0, 0) < 0", ""),
+        (RAW_MSYNC, "msync"),
+        (RAW_SYNCHRONOUS_WRITE, "open"),
+    ],
+    ids=["fsync", "fdatasync", "sync", "msync", "o-dsync"],
+)
+def test_sync_that_bypasses_libc_is_seen_or_named(
+    launcher: list[str], code: str, unseen_call: str, tmp_path: Path
+) -> None:
+    causes = cut_power_after(tmp_path, [*launcher, sys.executable, "-c", PRELUDE + RAW_CALL + code])
+    assert [cause.split("`")[1] for cause in causes] == ([unseen_call] if unseen_call else [])
+    files = read_files(tmp_path / "data")
+    assert files.pop("a") == "data" and not any(files.values())
 
 
 RING_USER = """
@@ -285,7 +334,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_PUT(self):
         log.write(self.path[1:].encode() + b" ")
         if syncer == "child":
-            subprocess.run(["sync", log.name], check=True)
+            options = [f"if={log.name}", f"of={log.name}", "oflag=dsync", "conv=notrunc"]
+            subprocess.run(["dd", *options], check=True)
         else:
             os.fsync(log)
         self.do_GET()

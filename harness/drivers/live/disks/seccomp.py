@@ -32,11 +32,15 @@ SUCCEED = 0  # Without being executed.
 
 
 class InterceptedCall(NamedTuple):
-    """A system call in which the thread `tid` waits, until the notification `id` is answered."""
+    """A system call in which the thread `tid` waits, until the notification `id` is answered.
+
+    `address` is that of the caller's next instruction.
+    """
 
     id: int
     tid: int
     number: int
+    address: int
     args: list[int]
 
     @property
@@ -74,8 +78,8 @@ def receive_call(notify_fd: int) -> InterceptedCall:
     """Wait for the next intercepted call. Raise FileNotFoundError if it has just been aborted."""
     notification = bytearray(80)  # A struct seccomp_notif.
     ioctl(notify_fd, NOTIF_RECV, notification)
-    notify_id, tid, _, number, _, _, *args = struct.unpack("=QIIiIQ6Q", notification)
-    return InterceptedCall(notify_id, tid, number, args)
+    notify_id, tid, _, number, _, address, *args = struct.unpack("=QIIiIQ6Q", notification)
+    return InterceptedCall(notify_id, tid, number, address, args)
 
 
 def answer_call(notify_fd: int, call: InterceptedCall, answer: int) -> None:

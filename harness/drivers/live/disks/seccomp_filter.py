@@ -79,6 +79,7 @@ NAMING_CALLS: dict[str, tuple[tuple[int | None, int], ...]] = {
     "renameat2": ((0, 1), (2, 3)),
 }
 OPEN_FLAGS_INDEX = {"open": 1, "openat": 2}
+MS_SYNC = 4
 SECCOMP_RET_ALLOW = 0x7FFF0000
 SECCOMP_RET_USER_NOTIF = 0x7FC00000
 # Classic BPF opcodes.
@@ -152,15 +153,20 @@ def notify_on_flags(name: str, index: int, flags: int) -> list[BpfInstruction]:
 
 
 def install_filter(program: list[BpfInstruction]) -> int:
-    """Install a seccomp filter, which survives exec, and return its notification fd.
-
-    System calls that reach the end of `program` are allowed.
-    """
+    """Do what `create_listener` does, and let any process read this one's memory despite Yama."""
     libc.LIBC.prctl(PR_SET_PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # The tracker reads paths.
+    return create_listener(program)
+
+
+def create_listener(program: list[BpfInstruction], flags: int = 0) -> int:
+    """Install a seccomp filter in this thread, and return its notification fd.
+
+    The filter survives exec. System calls that reach the end of `program` are allowed.
+    """
     try:
-        return _load_filter(program, FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV)
+        return _load_filter(program, flags | FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV)
     except OSError:  # Linux before 5.19.
-        return _load_filter(program, FLAG_NEW_LISTENER)
+        return _load_filter(program, flags | FLAG_NEW_LISTENER)
 
 
 def _load_filter(program: list[BpfInstruction], flags: int) -> int:

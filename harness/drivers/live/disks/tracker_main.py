@@ -18,6 +18,7 @@ from weaklink.harness.drivers.live.disks.seccomp_filter import (
     FILE_SYNCS,
     FILE_SYSTEM_SYNCS,
     MACHINE,
+    MS_SYNC,
     NAMING_CALLS,
     WRITTEN_FD_INDEX,
 )
@@ -38,7 +39,6 @@ TIME_SLICE_NS = 300_000
 SIGPIPE = 13
 SIGXFSZ = 25
 DESCRIPTOR = struct.Struct("i")  # As a message of SCM_RIGHTS has it.
-MS_SYNC = 4
 MAP_SHARED = 1
 _SYNCS = (*FILE_SYNCS, *FILE_SYSTEM_SYNCS)
 _CHANGES = (*WRITTEN_FD_INDEX, "fallocate", "ftruncate", "truncate", "io_submit", "io_uring_setup")
