@@ -17,8 +17,9 @@ from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.interfaces.service_check import STAGE_F, RunStage
-from weaklink.nemesis.catalog import find_fault_kind, get_fault_name
+from weaklink.nemesis.catalog import find_fault_kind, find_recorded_type, get_fault_name
 from weaklink.nemesis.recorded.episodes import EPISODE_END_F, EPISODE_START_F, EpisodeStart
+from weaklink.nemesis.recorded.labels import label_fault
 
 if TYPE_CHECKING:
     from weaklink.harness.interfaces.driver import DriverStatus
@@ -104,10 +105,14 @@ class RunProgress:
                 self._active_faults.pop(key, None)
         elif report.get("state") != "skipped":
             nodes = report.get("targets")  # A guest's history is untrusted.
-            targets = " ".join(map(str, nodes)) if isinstance(nodes, (list, tuple)) else ""
-            description = report.get("description") or targets
-            name = get_fault_name(kind.name, op.f, package)
-            self._active_faults[key] = f"{name} {description}".strip()
+            targets = list(map(str, nodes)) if isinstance(nodes, (list, tuple)) else []
+            self._active_faults[key] = label_fault(
+                find_recorded_type(op.f, package),
+                get_fault_name(kind.name, op.f, package),
+                str(report.get("description") or " ".join(targets)),
+                targets,
+                has_groups=bool(report.get("groups")),
+            ).text
 
     @property
     def faults_text(self) -> str:
@@ -124,7 +129,7 @@ class RunProgress:
         """The number of completed operations, in total and by outcome."""
         counts = self.counts
         done = sum(counts.values())
-        outcomes = f"{counts[OK]:,} ok, {counts[FAIL]:,} failed, {counts[INFO]:,} indeterminate"
+        outcomes = f"{counts[OK]:,} ok, {counts[FAIL]:,} failed, {counts[INFO]:,} unknown"
         return f"{done:,} ops ({outcomes})"
 
     def format_time_left(self, now: Nanos, total: Nanos) -> str:

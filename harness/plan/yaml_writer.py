@@ -7,8 +7,9 @@ from typing import Any
 
 import yaml
 
-# Outside of double quotes, PyYAML writes these unescaped, and may read them as other line breaks.
-_UNICODE_LINE_BREAK = re.compile("[\x85\u2028\u2029]")
+# Outside of double quotes, PyYAML writes a newline as an empty line, which is hard to read. It
+# writes the others unescaped, and may read them as other line breaks.
+_LINE_BREAK = re.compile("[\n\x85\u2028\u2029]")
 # Python puts these in place of the bytes of an argument that are not UTF-8. No file can hold them.
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
@@ -26,7 +27,7 @@ class _Dumper(yaml.SafeDumper):
 
     def represent_text(self, text: str) -> yaml.Node:
         style = "'" if isinstance(text, QuotedString) else None
-        if _UNICODE_LINE_BREAK.search(text):
+        if _LINE_BREAK.search(text):
             style = '"'
         return self.represent_scalar("tag:yaml.org,2002:str", _SURROGATE.sub("\ufffd", text), style)
 

@@ -47,6 +47,7 @@ from weaklink.harness.report.transaction_text import (
     ArrowMeaning,
     format_conclusion,
     format_sentence,
+    format_transaction,
     list_arrow_meanings,
 )
 from weaklink.nemesis.recorded.intervals import FaultInterval
@@ -114,7 +115,9 @@ class ProofView:
         items = {}
         for index, call in self.calls.items():
             text = format_call_label(call, _MAX_VALUE_WIDTH, _MAX_STEPS)
-            if elements and _is_collection_read(call) and "[..., " in text:
+            if self.is_about_transactions:  # It must have the keys on which they conflict.
+                text = format_transaction(self.proof, call)
+            elif elements and _is_collection_read(call) and "[..., " in text:
                 text = _summarize_read(call, elements)
             if has_several_keys and call.invoke.key is not UNSET:
                 text += f" (key {format_unquoted(call.invoke.key)})"
@@ -244,13 +247,18 @@ class ProofView:
         """Return the `count` intervals that are nearest to any of `times`, in their order.
 
         The fault that lost a write follows it, and may be long before the read that shows it.
+        Of equally near intervals, those nearest to the operation that is wrong are preferred.
         """
+        culprit = self.calls.get(-1 if self.proof.culprit is None else self.proof.culprit)
+        anomaly_times = [culprit.end_time] if culprit else self.times[-1:]
 
-        def measure_distance(band: FaultInterval) -> Nanos:
-            distances = (max(band.start - time, time - band.end, 0) for time in self.times)
-            return min(distances, default=0)
+        def measure_distance(band: FaultInterval, times: Sequence[Nanos]) -> Nanos:
+            return min((max(band.start - time, time - band.end, 0) for time in times), default=0)
 
-        nearest = sorted(bands, key=measure_distance)[:count]
+        def rank(band: FaultInterval) -> tuple[Nanos, Nanos]:
+            return measure_distance(band, self.times), measure_distance(band, anomaly_times)
+
+        nearest = sorted(bands, key=rank)[:count]
         return [band for band in bands if band in nearest]
 
 

@@ -343,7 +343,7 @@ def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Ano
     if check_name == "liveness":
         return "The system made no progress, although enough of its nodes were healthy."
     if check_name == "availability":
-        return "Clients were not served when the plan requires the system to be available."
+        return "Requests failed at a time when the system had to be available."
     if check_name == LIMITS_CHECK:
         return "The system was slower or less available than the plan's `limits` allow."
     if check_name == "convergence":

@@ -74,6 +74,7 @@ class PageAnomaly(Struct, frozen=True):
         violating_op: The invocation index of the operation that is wrong, if there is one.
         ops: The invocation indices of the counterexample.
         op_names: Names such as "A" or "T1", by invocation index.
+        op_texts: For transactions, a label with the steps that the proof cites, by the same index.
         observations: The history indices of related events, such as watch notifications.
         steps: For a violated rule, the index in the recording of each step of its diagram, or -1.
         messages: The indices in the recording of the diagram's messages.
@@ -87,6 +88,7 @@ class PageAnomaly(Struct, frozen=True):
     violating_op: int | None = None
     ops: tuple[int, ...] = ()
     op_names: dict[int, str] = {}
+    op_texts: dict[int, str] = {}
     observations: tuple[int, ...] = ()
     steps: tuple[int, ...] = ()
     messages: tuple[int, ...] = ()
@@ -149,6 +151,7 @@ def build_anomaly_panel(
         violating_op=anomaly.proof.culprit if violating_call else None,
         ops=tuple(shown),
         op_names=anomaly.proof.names,
+        op_texts={index: view.items[index].text for index in shown if view.is_about_transactions},
         observations=anomaly.proof.events,
         client_periods=tuple(
             ViewerClientPeriod(

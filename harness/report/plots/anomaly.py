@@ -50,7 +50,7 @@ def plot_anomaly(
 ) -> None:
     """Plot an anomaly as an SVG file at `path`, and also as a PNG file if `png` is true."""
     sketch = Sketch(WIDTH)
-    sketch.description += describe_proof(view)
+    sketch.description += describe_proof(view, faults)
     top = _add_header(sketch, title, view)
     if view.diagram:
         sketch.height = draw_space_time(sketch, view.diagram, faults, top) + MARGIN

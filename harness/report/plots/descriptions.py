@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import html
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from weaklink.checker.proof.exhibits import SpaceTimeDiagram
@@ -15,16 +15,37 @@ from weaklink.harness.base.durations import format_time
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.text import sanitize_line
 from weaklink.harness.history.formatting import format_call_interval
+from weaklink.harness.report.fault_bands import select_overlapping
 from weaklink.harness.report.proof_view import ProofView
 from weaklink.harness.report.text.ascii_timeline import describe_edges
 from weaklink.harness.results.headlines import capitalize_sentence
 from weaklink.harness.results.run_directory import safe_read_bytes
+from weaklink.nemesis.recorded.intervals import FaultInterval, select_faults
 
 MAX_OPERATIONS = 12
+MAX_FAULTS = 4
 
 
-def describe_proof(view: ProofView) -> Iterator[str]:
-    """Yield a paragraph for each step or operation of a proof, and each part of its argument."""
+def describe_proof(view: ProofView, bands: Sequence[FaultInterval]) -> Iterator[str]:
+    """Yield a paragraph for each step or operation of a proof, and each part of its argument.
+
+    The faults among `bands` that were active during the proof follow.
+    """
+    yield from _describe_argument(view)
+    start, end = view.window
+    if view.diagram:
+        start = view.diagram.steps[0].time
+        end = view.diagram.steps[-1].time
+    active = select_faults(select_overlapping(bands, start, end))
+    for fault in view.select_nearest(active, MAX_FAULTS):
+        period = ""
+        if view.is_timed:
+            until = format_time(fault.end) if fault.ended else "the end"
+            period = f", from {format_time(fault.start)} to {until}"
+        yield f"Fault: {fault.label}{period}."
+
+
+def _describe_argument(view: ProofView) -> Iterator[str]:
     if view.diagram:
         yield from _describe_diagram(view.diagram)
         return

@@ -291,7 +291,7 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
         "roles": describe_role_changes(evidence.role_changes, brief=brief),
         "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
         "checks": [f"{name}: {text}" for name, text in evidence.checks.items()],
-        "unserved": _describe_unserved(evidence.unserved),
+        "not served": _describe_unserved(evidence.unserved),
         "recovery": [evidence.recovery] if evidence.recovery else [],
     }
     return _clean_rows(rows) | describe_caveats(evidence)

@@ -130,7 +130,8 @@ def describe_faults_near_violation(
         return _describe_last_episode(history, all_faults)
 
     moments = _list_failure_moments(anomaly, calls, time)
-    nearest = select_nearest_faults(list_faults_until(history, time), moments)
+    earlier = list_faults_until(history, time)
+    nearest = select_nearest_faults(earlier, moments)
     text = "the anomaly is observed" if anomaly else "the violation begins"
     if episode := describe_episode_at(history, time, calls.values()):
         text += f" {sanitize_line(episode)}"
@@ -141,7 +142,7 @@ def describe_faults_near_violation(
     if anomaly and not episode and is_in_service_check(history, time):
         text += ", in the service check that follows the workload"
     shown = sorted([*nearest, *pauses], key=lambda fault: fault.start)
-    return _format_timeline(shown, len(all_faults) + len(pauses), time, text)
+    return _format_timeline(shown, len(earlier) + len(pauses), time, text)
 
 
 def _list_client_pauses(anomaly: Anomaly | None) -> list[ReportedFault]:
@@ -175,7 +176,7 @@ def _format_timeline(
         description = shorten(fault.description, MAX_DESCRIPTION_WIDTH, placeholder=" ...")
         rows.append((f"{format_time(fault.start)} to {end}", description))
     if omitted := total - len(faults):
-        text += f" ({pluralize(omitted, 'fault')} not shown)"
+        text += f" (not shown: {pluralize(omitted, 'more fault')} before it)"
     rows.append((format_time(time), text))
     width = max(len(period) for period, _ in rows)
     return tuple(f"{period:<{width}}  {description}" for period, description in rows)

@@ -107,6 +107,9 @@ MARKDOWN_FILE = FAILURE_REPORT_FILE
 JSON_FILE = FAILURE_JSON_FILE
 SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
+# A web server sends Markdown without an encoding, and only this tells a browser that it is UTF-8.
+BYTE_ORDER_MARK = "\N{ZERO WIDTH NO-BREAK SPACE}"
+
 MAX_OPERATIONS = 12
 MAX_FAULTS = 8
 MAX_ERRORS = 6
@@ -412,7 +415,7 @@ def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
         run_dir / JSON_FILE, {"generator": kind.marker, **fields, "format_version": FORMAT_VERSION}
     )
     markdown = _render_markdown(run_dir, report, has_links=True)
-    write_atomic(run_dir / MARKDOWN_FILE, f"{kind.comment}\n{markdown}")
+    write_atomic(run_dir / MARKDOWN_FILE, f"{BYTE_ORDER_MARK}{kind.comment}\n{markdown}")
     return report
 
 
@@ -645,6 +648,8 @@ def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -
     coverage = format_coverage(report.evidence.coverage) if report.evidence else []
     if coverage:
         evidence.pop("faults", None)  # The table has them.
+    if report.errors:
+        evidence.pop("errors", None)
     overview = build_overview(report.episode_table, run_dir if has_links else None)
     text = _load_markdown_template().render(
         report=report,
@@ -679,7 +684,11 @@ def _render_sections(run_dir: Path, sections: Mapping[str, object]) -> list[str]
 @cache
 def _load_markdown_template() -> Template:
     templates = create_markdown_env()
-    templates.filters |= {"nodes": _format_cluster_state, "link": quote}
+    templates.filters |= {
+        "nodes": _format_cluster_state,
+        "link": quote,
+        "sentence": capitalize_sentence,
+    }
     return templates.get_template("failure.md.j2")
 
 

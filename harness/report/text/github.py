@@ -200,7 +200,7 @@ def _format_issue_link(group: FailureGroup, template: str) -> str:
 def _format_image(group: FailureGroup, links: GitHubLinks) -> list[str]:
     """Return the Markdown image of a failure group's plot in a list, or [] if it has none."""
     url = links.image_urls.get(group.signature)
-    return [f"![A plot of the failure]({url})"] if url else []
+    return [f"![A graph of the failure]({url})"] if url else []
 
 
 def format_annotations(triage: TriageReport, job: JobStatus) -> list[str]:

@@ -121,6 +121,25 @@ def test_phone_shows_a_whole_plot_and_its_proof_in_words(
         assert find_layout_problems(page) == []
 
 
+@pytest.mark.slow
+def test_long_transaction_is_labeled_with_its_conflict_at_both_widths(
+    browser: Browser, tmp_path: Path
+) -> None:
+    workload = {"name": "append", "max_txn_length": 8}
+    plan = load_plan({**SHORT_RUN_SETTINGS, **PLANS["transactions"], "workload": workload})
+    run_dir = run_plan(plan, RunOptions(results_dir=tmp_path)).directory
+    assert run_dir
+    operations = json.loads((run_dir / "failure.json").read_text())["operations"]
+    labels = {f"{operation['name']}: {operation['description']}" for operation in operations}
+    assert any("…" in label for label in labels)
+    with browser.open(run_dir / "report.html") as page:
+        assert labels <= set(page.locator("#lanes text").all_text_contents())
+        assert page.locator(".txn-drawing").first.is_visible()
+    with browser.open(run_dir / "report.html", 360) as page:
+        assert set(page.locator(".txn-list button:visible").all_inner_texts()) == labels
+        assert not page.locator("#proof .scroll:visible").count()
+
+
 def make_failing_store_plan(defect: str, node: str, **keys: Any) -> dict[str, Any]:
     return {
         "system": {"name": f"{FailingStore.__module__}:FailingStore", "defect": defect},
@@ -197,7 +216,14 @@ def test_table_of_runs_has_room_for_summaries_and_keeps_its_filter_after_back(
 @pytest.fixture
 def matrix_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
-    Path("a.yaml").write_text("system: raft\nworkload: register\ntime_limit: 1s\nrate: 150\n")
+    plan = {
+        "system": "raft",
+        "workload": {"name": "register", "cas_ratio": 0.2},
+        "nemesis": {"fault": "pause", "targets": "n2", "at": "700ms", "duration": "1s"},
+        "time_limit": "2s",
+        "rate": 150,
+    }
+    Path("a.yaml").write_text(json.dumps(plan))
     dimensions = ["--matrix", "nodes=3,5", "--matrix", "system=craq,raft"]
     assert main(["run", "a.yaml", "--jobs", "1", *dimensions]) == 0
     (path,) = tmp_path.glob("results/matrices/*/report.html")
@@ -205,5 +231,12 @@ def matrix_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.slow
-def test_page_of_a_matrix_is_readable_on_a_phone(matrix_page: Path, browser: Browser) -> None:
+def test_page_of_a_matrix_is_readable_on_a_phone_and_a_laptop(
+    matrix_page: Path, browser: Browser
+) -> None:
     assert browser.find_problems(matrix_page) == []
+    with browser.open(matrix_page, 1280) as page:
+        last = page.locator("#cells th").last.bounding_box()
+        frame = page.locator(".scroll").bounding_box()
+        assert page.locator("#cells th").count() >= 12
+        assert last["x"] + last["width"] <= frame["x"] + frame["width"]

@@ -163,6 +163,40 @@ def test_search_finds_hidden_events_and_log_lines(page: Any) -> None:
     assert "of n2/node.log" in page.inner_text("#details")
 
 
+def test_enter_in_the_search_box_wraps_around(page: Any) -> None:
+    page.fill("#search", "partition")
+    page.locator(".row").last.click()
+    last = get_selection(page)
+    page.press("#search", "Enter")
+    assert get_selection(page) == list_rows(page)[0] != last
+    page.press("#search", "Shift+Enter")
+    assert get_selection(page) == last
+
+
+def test_number_of_an_anomaly_is_shown_only_above_that_anomaly(page: Any) -> None:
+    first = page.inner_text("h1")
+    page.click("[data-action=next-anomaly]")
+    assert page.inner_text("#anomaly-number") == "2" and page.inner_text("h1") != first
+    page.click("[data-tab=charts]")
+    assert page.inner_text("h1") == first and page.is_hidden("#anomaly-number")
+
+
+def test_phone_shows_the_details_of_a_selection_and_the_fault_in_a_caption(
+    browser: Browser, run_dir: Path
+) -> None:
+    with browser.open(run_dir / "report.html", 390) as page:
+        height = page.viewport_size["height"]
+        assert (
+            page.locator("#details").bounding_box()["y"]
+            > page.locator("#proof").bounding_box()["y"]
+        )
+        page.locator("#lanes .op").first.click()
+        assert 0 < page.locator("#details h2").bounding_box()["y"] < height - 100
+        page.click("[data-tab=charts]")
+        caption = page.locator("figcaption").first.inner_text()
+        assert "Fault: partition of n3 from the other nodes, from 1.00" in caption
+
+
 def test_zooming_and_dragging_keep_the_selection(page: Any) -> None:
     opening = get_selection(page)
     bar = page.locator(".op.violation")

@@ -42,7 +42,7 @@ def test_failing_run_shows_the_anomaly_its_faults_and_its_graph(capsys: Output) 
     assert main([*STALE_READ.split(), "--set", "driver_options.invariants=false"]) == 1
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) <= 12 and "stale read" in lines[2]
-    assert "packet n2" in lines[3] and "the anomaly is observed (2 faults not shown)" in lines[4]
+    assert "packet n2" in lines[3] and lines[4].endswith("the anomaly is observed")
     (graph,) = (line.split()[1] for line in lines if line.startswith("  Graph:"))
     assert Path(graph).is_file()
 

@@ -66,7 +66,9 @@ function handleControls(viewer) {
     if (event.ctrlKey || event.metaKey || event.altKey || viewer.scene.settings.tab !== "timeline")
       return;
     if (target.matches("input, select")) {
-      if (event.key === "Enter" && target.id === "search") viewer.step(event.shiftKey ? -1 : 1);
+      if (event.key === "Enter" && target.id === "search") {
+        viewer.step(event.shiftKey ? -1 : 1, true);
+      }
       if (event.key === "Escape") getElement("list").focus();
       return;
     }

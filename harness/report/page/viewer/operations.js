@@ -66,7 +66,8 @@ function drawOperation(drawing, op, isMain) {
 
   const name = scene.anomaly?.op_names[op.index];
   const route = isMain && op.node && !scene.run.messages.length ? ` (${op.node})` : "";
-  const text = (name ? `${name}: ${op.text}` : op.text) + route;
+  const label = scene.anomaly?.op_texts[op.index] ?? op.text;
+  const text = (name ? `${name}: ${label}` : label) + route;
   const room = bounds[1] - bounds[0];
   if (!isMain) {
     if (room > 50) labels.place(text, 0, y, bounds, "on-color");

@@ -43,6 +43,7 @@
  * @property {?number} violating_op
  * @property {number[]} ops
  * @property {Record<number, string>} op_names
+ * @property {Record<number, string>} op_texts
  * @property {number[]} observations
  * @property {number[]} steps
  * @property {number[]} messages

@@ -3,6 +3,7 @@ const ADDRESS_DELAY = 100; // In milliseconds. Browsers limit how often the addr
 /** Holds the selection and the visible interval, and keeps all panels in step with them. */
 class Viewer {
   addressTimer = 0;
+  hasChosen = false; // Whether the reader has selected an event, and so wants to see its details.
 
   /** @param {Run} run */
   constructor(run) {
@@ -59,6 +60,7 @@ class Viewer {
   openAnomaly(offset) {
     const count = Math.max(this.run.data.anomalies.length, 1);
     const number = ((this.scene.settings.anomaly - 1 + offset + count) % count) + 1;
+    this.hasChosen = false;
     this.update({ ...getDefaultSettings(this.run, number), tab: "timeline" });
     this.setView(chooseView(this.scene));
   }
@@ -70,6 +72,7 @@ class Viewer {
    */
   choose(id) {
     const event = this.run.findEvent(id);
+    this.hasChosen = true;
     if (event?.kind === "op" && this.run.recordedOps.has(event.index)) {
       this.update({
         select: id,
@@ -99,15 +102,22 @@ class Viewer {
     }
   }
 
-  /** @param {1 | -1} direction */
-  step(direction) {
+  /**
+   * @param {1 | -1} direction
+   * @param {boolean} [wraps] Whether the first event follows the last, as it does in a search.
+   */
+  step(direction, wraps = false) {
     const events = selectListedEvents(this.scene);
     const current = this.run.getPosition(this.scene.selected);
     const next =
       direction > 0
         ? events.find((event) => this.run.getPosition(event) > current)
         : events.findLast((event) => this.run.getPosition(event) < current);
-    if (next) this.update({ select: next.id }, "replace");
+    const target = next ?? (wraps ? events.at(direction > 0 ? 0 : -1) : undefined);
+    if (target) {
+      this.hasChosen = true;
+      this.update({ select: target.id }, "replace");
+    }
   }
 
   /**
@@ -146,6 +156,7 @@ class Viewer {
     const { scene } = this;
     const focused = document.activeElement;
     showSettings(scene);
+    getElement("side").classList.toggle("chosen", this.hasChosen);
     getElement("headline").textContent =
       scene.settings.anomaly > 1 && scene.settings.tab === "timeline"
         ? (scene.anomaly?.title ?? "")
@@ -207,6 +218,8 @@ function showSettings({ settings, selected, followed, foldedNodes }) {
   for (const element of findAll("#proof [data-event]")) {
     element.classList.toggle("selected", element.dataset.event === selected.id);
   }
+  // The other tabs are about the whole run.
+  for (const element of findAll("#anomaly-choice")) element.hidden = settings.tab !== "timeline";
   for (const element of findAll("#anomaly-number")) element.textContent = String(settings.anomaly);
   const isWide = settings.panel === "proof" && findAll("#proof > .wide:not([hidden])").length > 0;
   getElement("tab-timeline").dataset.layout = isWide ? "wide-proof" : settings.panel;

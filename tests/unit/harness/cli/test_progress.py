@@ -38,7 +38,7 @@ def test_operations_are_counted_once_across_repeated_updates() -> None:
     ops += [make_op(1, "info", "write"), make_op(2, "invoke", "cas"), make_op(2, "fail", "cas")]
     tally.update(ops)
     tally.update(ops)
-    assert tally.counts_text == "3 ops (1 ok, 1 failed, 1 indeterminate)"
+    assert tally.counts_text == "3 ops (1 ok, 1 failed, 1 unknown)"
 
 
 def test_fault_is_active_from_start_until_healed() -> None:
@@ -47,7 +47,7 @@ def test_fault_is_active_from_start_until_healed() -> None:
     tally.update(start[:1])
     assert tally.faults_text == "partition (starting)"
     tally.update(start)
-    assert tally.faults_text == "partition [n1] | [n2 n3]"
+    assert tally.faults_text == "partition of n1 from the other nodes"
     tally.update([*start, *partition_ops("stop-partition", "healed", "")])
     assert tally.faults_text == "none"
 
@@ -85,7 +85,7 @@ def test_piped_output_gets_periodic_plain_lines(monkeypatch: pytest.MonkeyPatch)
         assert isinstance(display, RunProgressLines)
         display.update(STATUS, [make_op(0, "invoke", "read"), make_op(0, "ok", "read")])
     assert out.getvalue() == (
-        "x (seed 1): 1 ops (1 ok, 0 failed, 0 indeterminate), active faults: none, 8 s left\n"
+        "x (seed 1): 1 ops (1 ok, 0 failed, 0 unknown), active faults: none, 8 s left\n"
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 import re
 from pathlib import Path
@@ -141,6 +142,9 @@ def test_every_report_names_the_episode_of_an_anomaly(
     assert "Seen in:   isolate leader" in capsys.readouterr().out
     for path in files:
         assert re.search("(episode|2:) isolate leader", path.read_text())
+    markdown = (run / "failure.md").read_bytes()
+    assert markdown.startswith(codecs.BOM_UTF8)  # A browser then needs no header to decode it.
+    assert markdown.index(b"**Likely cause") < markdown.index(b"| episode |")
     rows = json.loads((run / "results.json").read_text())["evidence"]["coverage"]["rows"]
     assert [(row["name"], row["failover"]) for row in rows] == [
         ("slow", None),

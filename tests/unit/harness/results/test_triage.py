@@ -56,10 +56,12 @@ def write_campaign(
     flags: str = "",
     retried: Mapping[str, list[int]] = {},
     session_id: str = "",
+    accepted: Mapping[str, str] = {},
 ) -> None:
     """Write a campaign's tally, and one run directory for each plan and failure.
 
-    `runs` maps each plan to its number of runs per failure signature, or PASS.
+    `runs` maps each plan to its number of runs per failure signature, or PASS. `accepted` maps
+    signatures to the reasons for which they are accepted.
     """
     tally = RunTally(
         hours_after_start(hours),
@@ -82,6 +84,7 @@ def write_campaign(
                 reproduce=command,
                 summary=failure,
                 signature=failure,
+                accepted_reason=accepted.get(failure, "") if failure else "",
             )
             for _ in range(count):
                 tally.add_test([record])

@@ -36,6 +36,7 @@ from weaklink.harness.report.plots.dependency_graph import CYCLE_HEADING
 from weaklink.harness.report.plots.fonts import Font
 from weaklink.harness.report.plots.sketch import Sketch
 from weaklink.harness.report.proof_view import ProofView
+from weaklink.nemesis.recorded.intervals import TENURE_KIND, FaultInterval
 
 
 def draw(directory: Path, history: History, anomaly: Anomaly, title: str = "Title") -> Figure:
@@ -76,6 +77,22 @@ def test_layout_check_finds_each_kind_of_flaw(add_flaw: Callable[[Any], Any], me
 @pytest.mark.slow
 def test_examples_have_no_flaws(tmp_path: Path, example_anomaly: tuple[History, Anomaly]) -> None:
     assert find_layout_flaws(draw(tmp_path, *example_anomaly)) == []
+
+
+def test_roles_at_the_anomaly_are_not_displaced_by_earlier_ones(tmp_path: Path) -> None:
+    history, anomaly = stale_read_example()
+    view = ProofView(anomaly, history)
+    assert anomaly.proof.culprit is not None
+    now = view.calls[anomaly.proof.culprit].end_time
+    first = view.times[0]
+    earlier = [
+        FaultInterval(TENURE_KIND, "", f"head n{number}", first, first + MS, ended=True)
+        for number in range(2, 9)
+    ]
+    current = FaultInterval(TENURE_KIND, "", "head n1", now - MS, now + MS, ended=True)
+    with record_figures() as figures:
+        plot_anomaly(tmp_path / "anomaly.svg", view, [*earlier, current], title="Title", png=False)
+    assert "head n1" in list_texts(figures[0])
 
 
 def test_plot_has_the_proof_and_its_fault_but_no_bystander(tmp_path: Path) -> None:

@@ -7,12 +7,13 @@ import pytest
 from weaklink.harness.base.crash_log_parser import (
     DUMP_BEGINS,
     DUMP_ENDS,
+    DUMP_PROCESS,
     find_crash_stack,
     skip_stack_dumps,
 )
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.report.text.log_selection import select_outage_lines
-from weaklink.harness.report.text.stacks import condense_dump
+from weaklink.harness.report.text.stacks import condense_dump, select_stacks
 from weaklink.harness.results.node_logs import LogLine, separate_stack_dumps
 
 GO_PANIC = "panic: lost\n\ngoroutine 7 [running]:\nmain.apply()\n\tmain.go:9 +0x1d"
@@ -77,3 +78,36 @@ def test_crash_shows_the_lines_before_its_trace_despite_verbose_peers() -> None:
         log += make_log(peer, *((2, "retry" + "." * n) for n in range(20)))
     selected = select_outage_lines(log, 2 * SECOND, {"node": "n1", "stack_trace": GO_PANIC})
     assert [line.text for line in selected if line.node == "n1"] == ["applying 7", "panic: lost"]
+
+
+def make_python_thread(number: int, *files: str) -> str:
+    frames = [f'  File "{file}", line {number} in f' for file in files]
+    return "\n".join([f"Thread 0x{number:x} (most recent call first):", *frames])
+
+
+def test_dump_omits_idle_threads_and_the_frames_that_start_a_thread() -> None:
+    library = "/usr/lib/python3.12/threading.py"
+    package = "/venv/lib/python3.12/site-packages/store/log.py"
+    idle = [make_python_thread(number, library, library) for number in range(1, 41)]
+    stuck = make_python_thread(99, library, package, library)
+    assert condense_dump("\n\n".join([*idle, stuck])).splitlines() == [
+        *stuck.splitlines()[:-1],
+        "",
+        "... and 40 idle threads",
+    ]
+
+
+def test_nodes_with_the_same_stacks_show_them_once() -> None:
+    def make_dump(node: str, pid: int, file: str, count: int) -> list[LogLine]:
+        threads = [make_python_thread(1, file).replace("0x1", hex(pid))] * count
+        text = "\n\n".join([f"{DUMP_PROCESS}{pid} (python3)", *threads])
+        return make_log(node, *enumerate([DUMP_BEGINS, *text.splitlines(), DUMP_ENDS]))
+
+    dumps = [
+        make_dump("n1", 7, "a.py", 3),
+        make_dump("n2", 8, "a.py", 1),
+        make_dump("n3", 9, "b.py", 1),
+    ]
+    first, second, third = (stacks.text for stacks in select_stacks([], dumps))
+    assert "a.py" in first and "b.py" in third
+    assert second == "The same stacks as n1."
