@@ -45,7 +45,7 @@ from weaklink.harness.run.series import LATER_TIME_LIMIT, plan_failing_episode
 from weaklink.nemesis.episodes.visits import list_visits
 
 # Each failure costs a fresh cluster. After 3 of 3, a fix needs 99 passing visits, after 5 of 5 it
-# needs 53, and further failures save fewer visits than they cost.
+# needs 54, and further failures save fewer visits than they cost.
 WANTED_FAILURES = 5
 # For how long a cluster repeats the visit. A cluster without the finding is followed by a longer
 # one, because some bugs need an older cluster. The first is brief, because some workloads show a

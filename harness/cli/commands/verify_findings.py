@@ -80,10 +80,9 @@ def describe_rate(check: FindingCheck) -> str:
 
 def describe_passes(check: FindingCheck) -> str:
     """Return the evidence that a finding is fixed."""
-    return (
-        f"{check.passed_visits:,} of {check.needed_visits:,} visits passed on "
-        f"{pluralize(check.passed_clusters, 'cluster')}, {format_confidence(check.chance)}"
-    )
+    visits = pluralize(check.passed_visits, "visit")
+    clusters = pluralize(check.passed_clusters, "cluster")
+    return f"{visits} on {clusters} passed, {format_confidence(check.chance)}"
 
 
 class VisitsPrinter:

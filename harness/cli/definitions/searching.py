@@ -246,18 +246,26 @@ def shrink(run: str, max_time: str | None, results_dir: Path) -> int:
 
 
 @define_command(
-    "weaklink verify latest",
+    "weaklink verify",
     "weaklink verify latest --set system.version=3.5.9",
     "weaklink verify latest --build make",
 )
-@run_argument
+@argument(
+    "run",
+    metavar="[RUN]",
+    default="latest",
+    help="A run directory, or `latest` for the newest run.",
+)
 @click.option(
     "--build",
     metavar="COMMAND",
     help="A shell command that first builds your programs. If it fails, the exit code is 125.",
 )
 @click.option(
-    "--max-time", default="30m", metavar="DURATION", help="The time after which no run starts."
+    "--max-time",
+    default="30m",
+    metavar="DURATION",
+    help="The time after which no run starts. What would take longer is not begun.",
 )
 @click.option(
     "--seed",
@@ -287,9 +295,9 @@ def verify(
 ) -> int:
     """Decide whether a run's failure is fixed in the current build.
 
-    The failure's plan runs with new seeds until it fails, or until chance no longer explains its
-    passes. The exit code is 0 if the failure is fixed, 1 if it is not, and 125 if that cannot be
-    told, as `git bisect run` expects.
+    The visit of each finding, or else the failure's plan, repeats until it fails, or until chance
+    no longer explains its passes. The exit code is 0 if all is fixed, 1 if something is not, and
+    125 if that cannot be told, as `git bisect run` expects.
     """
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.verify import run_verify

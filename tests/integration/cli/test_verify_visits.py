@@ -22,7 +22,7 @@ from weaklink.harness.results.visit_counts import VISIT_COUNTS_FILE
 from weaklink.harness.search.failed_visits import WANTED_FAILURES, load_failed_test
 
 EPISODES = ("first", "second", "third")
-NEEDED_VISITS = 53  # After five failures in five visits.
+NEEDED_VISITS = 54  # After five failures in five visits.
 NEEDED_CLUSTERS = 8
 # Findings about answers, and one about the replicas.
 STALE, DUPLICATE, DIVERGED = "element-stale", "element-duplicated", "replicas-diverged"
