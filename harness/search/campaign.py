@@ -79,7 +79,7 @@ from weaklink.harness.search.events import (
 from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
 from weaklink.harness.search.run_scheduler import SEED_COUNT
 from weaklink.harness.search.run_task import RunTask, execute_run_task, format_saved_plan_command
-from weaklink.harness.search.shrink.saved_run import ShrinkResult, shrink_saved_run
+from weaklink.harness.search.shrink.saved_run import NoSmallerPlan, ShrinkResult, shrink_saved_run
 from weaklink.harness.search.time_budget import CampaignBudget
 from weaklink.nemesis.recorded.episodes import EpisodeStart
 
@@ -287,15 +287,17 @@ class Campaign(Generic[R]):
     def _record_completion(
         self,
         task: RunTask | ShrinkTask,
-        result: list[RunResult] | ShrinkResult | InfrastructureError | None,
+        result: list[RunResult] | ShrinkResult | NoSmallerPlan | InfrastructureError | None,
     ) -> Iterator[SearchEvent]:
         if isinstance(task, ShrinkTask):
             self._budget.finish_shrink(task.signature, time.monotonic())
             if isinstance(result, ShrinkResult):
                 self._record_shrink(task.signature, result)
+            elif isinstance(result, NoSmallerPlan):
+                self._failures[task.signature].shrinking_timed_out = result.ran_out_of_time
             return
 
-        assert result is not None and not isinstance(result, ShrinkResult)
+        assert result is not None and not isinstance(result, ShrinkResult | NoSmallerPlan)
         if not isinstance(result, list):  # The worker died, possibly after saving a result.
             command = "" if task.started else task.command
             result = [self._load_saved_outcome(task) or as_run_result(result, task.plan, command)]
@@ -718,16 +720,15 @@ def _get_start_time(run: RunResult) -> datetime:
 
 def _execute_task(
     results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
-) -> list[RunResult] | ShrinkResult | None:
+) -> list[RunResult] | ShrinkResult | NoSmallerPlan | None:
     """Run or shrink a plan in a worker process, and return the result.
 
-    `retention` selects which runs keep their files. Return None if shrinking found no smaller plan
-    or ended in an error.
+    `retention` selects which runs keep their files. Return None if shrinking ended in an error.
     """
     if isinstance(task, RunTask):
         return execute_run_task(results_dir, retention, task)
     try:
-        shrunk = shrink_saved_run(
+        return shrink_saved_run(
             task.run_dir, task.time_limit, results_dir, accepted_failures=task.accepted_failures
         )
     except LibraryConflictError:  # The task moves to a new worker.
@@ -735,7 +736,6 @@ def _execute_task(
     except (WeaklinkError, OSError) as error:  # The failure is reported with its original plan.
         log_warning(f"{task.run_dir}: cannot shrink the plan: {error}")
         return None
-    return shrunk if isinstance(shrunk, ShrinkResult) else None
 
 
 def _task_timeout(task: RunTask | ShrinkTask) -> float:

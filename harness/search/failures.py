@@ -53,6 +53,7 @@ class FailedRuns(Struct):
         shrink_result: The result of shrinking that plan, if any.
         needs_shrinking: Whether that plan could be shrunk, but shrinking has not started.
         was_shrinking_tried: Whether shrinking has started, with or without a result.
+        shrinking_timed_out: Whether it has no result because its time ran out.
         saved_count: How many of the runs the database has already counted.
         scope: The plan file and cell from which `plan` was derived, if any.
     """
@@ -62,6 +63,7 @@ class FailedRuns(Struct):
     shrink_result: ShrinkResult | None = None
     needs_shrinking: bool = False
     was_shrinking_tried: bool = False
+    shrinking_timed_out: bool = False
     saved_count: int = 0
     scope: AcceptanceScope | None = None
 

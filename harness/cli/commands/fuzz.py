@@ -226,6 +226,8 @@ def _format_failure_groups(
             command = shlex.join([executable_name(), "shrink", str(failed_runs.runs[0].directory)])
             if failed_runs.needs_shrinking:
                 fields["Shrunk"] = f"not yet; run `{command}`"
+            elif failed_runs.shrinking_timed_out:
+                fields["Shrunk"] = f"time ran out; to try for longer, run `{command}`"
             else:
                 fields["Shrunk"] = (
                     f"no smaller failing plan was found; to try again, run `{command}`"

@@ -40,15 +40,18 @@ def run_shrink(name: str, *, max_time: str | None, results_dir: Path) -> int:
     outcome: ShrinkOutcome = run_search(search, _print_event)
     shrunk = outcome.shrunk
     if isinstance(shrunk, NoSmallerPlan):
-        echo(
-            f"no smaller failing plan was found in {pluralize(shrunk.run_count, 'candidate run')} "
-            f"(--max-time is {format_duration(time_limit)}): the plan is unchanged"
-        )
+        runs = pluralize(shrunk.run_count, "candidate run")
+        if shrunk.ran_out_of_time:
+            limit = format_duration(time_limit)
+            echo(f"time ran out after {runs} (--max-time is {limit}): the plan is unchanged")
+        else:
+            echo(f"no smaller failing plan was found in {runs}: the plan is unchanged")
         if shrunk.reason:
             echo(f"a candidate failed, but not in a new process: {shrunk.reason}")
         if shrunk.rate:
             echo(f"with other seeds, it fails in {shrunk.rate}")
-        echo("to try more candidates and seeds, increase --max-time")
+        if shrunk.ran_out_of_time:
+            echo("to try more candidates and seeds, increase --max-time")
         return outcome.exit_code
 
     save_shrunk_example(run_dir, shrunk)

@@ -13,8 +13,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, serialize_duration
-from weaklink.harness.build.describe import plan_info
-from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.shrink.explicit_ops import find_counterexample_ops
 from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
@@ -26,7 +24,7 @@ from weaklink.harness.search.shrink.plan_times import (
 from weaklink.nemesis.catalog import FaultScope, Tolerance, get_fault_type
 
 READ_OPS = ("read", "exists", "getData", "getChildren")
-MAX_MERGED_DURATION = 3 * SECOND
+MAX_MERGED_DURATION = 3 * SECOND  # See `merge_faults`.
 
 
 class ProbabilisticDeletion:
@@ -126,8 +124,8 @@ def merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     Return None if no faults can be merged. `misses` counts this shrinking step's consecutive
     failures, and selects which faults to merge.
 
-    Only plans for the `sim` driver are changed. The merged fault is never longer than the fuzzer
-    could generate, because a program may guarantee less during a longer fault.
+    The merged fault is never longer than the fuzzer could generate, because a system may guarantee
+    less during a longer fault.
     """
     faults = run.plan.nemesis
     timed = [
@@ -137,7 +135,7 @@ def merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     ]
     kinds = Counter(fault.name for fault in timed)
     candidates = [fault for fault in timed if kinds[fault.name] > 1]
-    if not candidates or plan_info.driver_kind(run.plan) is not DriverKind.SIM:
+    if not candidates:
         return None
 
     anchor = candidates[-1 - misses % len(candidates)]

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan, ShortWaits
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.plan_times import MIN_TIME_LIMIT, floor_to_ms
@@ -19,7 +19,7 @@ from weaklink.nemesis.recorded.episodes import (
     find_origin,
 )
 
-EXCERPT_ROUNDS = 3
+EXCERPT_ROUNDS = 3  # An excerpt has another timing than the original, so it gets several chances.
 
 
 def list_episode_excerpts(run: FailingRun) -> Iterator[Plan]:
@@ -84,4 +84,11 @@ def replace_episodes_with_timers(run: FailingRun) -> Plan:
 
 
 def _with_faults(plan: Plan, faults: Sequence[ComponentSpec]) -> Plan:
-    return replace(plan, nemesis=tuple(faults), excluded_episodes={}, unavailable_episodes={})
+    """Return a plan with other faults. It may pass, so its waits have their full length again."""
+    return replace(
+        plan,
+        nemesis=tuple(faults),
+        excluded_episodes={},
+        unavailable_episodes={},
+        short_waits=ShortWaits(),
+    )

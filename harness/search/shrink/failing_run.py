@@ -15,6 +15,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO
 from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.results.episode_table import EpisodeFinding
 from weaklink.harness.search.random_plans.features import list_spellings
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults, get_targets
 from weaklink.harness.search.shrink.plan_times import get_fault_end, get_fault_start
@@ -36,6 +37,7 @@ class FailingRun(Struct, frozen=True):
         depends_on_load: Whether the failure is a latency or a throughput. Fewer operations would
             change what it means, so only faults are removed.
         stalled_nodes: The mean number of nodes whose threads were stalling, over the time limit.
+        finding: The failure as the verdicts of the episodes describe it, with its visit.
     """
 
     plan: Plan
@@ -45,6 +47,7 @@ class FailingRun(Struct, frozen=True):
     counterexample: frozenset[int] = frozenset()
     depends_on_load: bool = False
     stalled_nodes: float = 0
+    finding: EpisodeFinding | None = None
 
     @property
     def op_count(self) -> int:

@@ -37,17 +37,26 @@ class FrequencyEffort(Struct, frozen=True):
         streak: The failures in a row that end the search.
         max_misses: The runs without the failure after which a candidate is given up.
         max_length: The time limit beyond which no candidate grows.
-        measured_runs: The runs that measure the chosen plan.
+        confirmations: The attempts that the chosen plan gets to fail once it is saved.
+        measured_runs: The runs that then measure it.
     """
 
     streak: int
     max_misses: int
     max_length: Nanos
+    confirmations: int
     measured_runs: int
 
 
-SIMULATED_EFFORT = FrequencyEffort(12, 15, 300 * SECOND, 20)
-PROCESS_EFFORT = FrequencyEffort(4, 6, 60 * SECOND, 10)
+# A plan that fails in half of its runs has this streak once in 4,096 tries, or once in 16 with the
+# few runs that real processes allow. The misses let a candidate grow a thousandfold, or 17-fold.
+SIMULATED_EFFORT = FrequencyEffort(
+    streak=12, max_misses=15, max_length=300 * SECOND, confirmations=1, measured_runs=20
+)
+GUEST_EFFORT = FrequencyEffort(
+    streak=4, max_misses=6, max_length=60 * SECOND, confirmations=1, measured_runs=10
+)
+LIVE_EFFORT = replace(GUEST_EFFORT, confirmations=5)  # A live run does not repeat with its seed.
 
 
 class _Candidate(Struct):

@@ -1,4 +1,4 @@
-"""Shrink a live run of episodes to a few that repeat for as long as the failure needs.
+"""Shrink a live run of episodes to the visit that failed, repeated for as long as it needs.
 
 A live failure is a matter of chance, and starting and ending a run takes as long as many episodes.
 Each candidate therefore repeats its episodes generously, and stops at its first anomaly. It counts
@@ -8,69 +8,91 @@ as smaller if it has fewer episodes, however often it had to repeat them.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from itertools import takewhile
 from random import Random
 
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.build.plan_builder import is_runnable
+from weaklink.harness.build.resolved_plan import ResolvedPlan
 from weaklink.harness.build.workload_builder import build_plan_workload
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.run.series import list_episode_names, plan_failing_episode
 from weaklink.harness.search.shrink.episodes import find_crash_episodes, list_episode_excerpts
 from weaklink.harness.search.shrink.explicit_faults import omit_keys
-from weaklink.harness.search.shrink.failing_run import FailingRun, Reproducer, get_failure_time
-from weaklink.harness.search.shrink.frequency import GROWTH, MAX_SEED, PROCESS_EFFORT
+from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
+from weaklink.harness.search.shrink.frequency import GROWTH, LIVE_EFFORT, MAX_SEED
 from weaklink.harness.search.shrink.plan_times import get_fault_start, shift_times
+from weaklink.harness.search.shrink.shrinker import Shrinker
 from weaklink.nemesis.episodes.visits import group_episodes
 from weaklink.nemesis.recorded.episodes import find_episodes
 
-FIRST_LENGTH = 25 * SECOND  # For how long a candidate repeats its episodes at first.
-LEAD_IN = SECOND  # The time without faults with which each repetition begins.
-MANY_KEYS = 50
-TIMED_FAILURES = 4  # How many failures decide the time limit.
+# For how long a candidate repeats its episodes at first. That is several visits of a slow system,
+# and leaves time for about ten candidates.
+FIRST_LENGTH = 25 * SECOND
+LEAD_IN = SECOND  # The time without faults with which each repetition begins; see `_add_lead_in`.
+MANY_KEYS = 50  # Several for each client, so that most keys are not written again before a read.
+TIMED_FAILURES = 4  # How many failures decide the time limit. Their mean is then off by about half.
 # The time limit, as a multiple of their mean time. If they come at random, about 15 of 16 runs
 # then fail.
 LENGTH_FACTOR = 4
 
 
-def narrow_episodes(
-    original: FailingRun, reproduce: Reproducer, has_time_left: Callable[[], bool]
-) -> FailingRun:
-    """Return a failing run with as few episodes as possible, or else `original`.
+def narrow_episodes(shrinker: Shrinker) -> None:
+    """Find as few visits as possible that fail.
 
     Each failure names new suspects. Until the first one, the candidates become longer.
     """
-    rng = Random(original.plan.seed)
-    best = original
+    start = shrinker.current
     length = FIRST_LENGTH
-    while excerpts := list(list_episode_excerpts(best)):
-        if best is original and (spread := _spread_writes(original, excerpts[0])):
-            excerpts.insert(0, spread)
-        for excerpt in excerpts:
-            if not has_time_left():
-                return best
-            if run := reproduce(_make_candidate(original, _add_lead_in(excerpt), length, rng)):
-                best = run
-                break
-        else:
-            if best is not original or length == PROCESS_EFFORT.max_length:
-                break
+    excerpts = _list_first_excerpts(start)
+    while excerpts:
+        plans = [
+            _make_candidate(start, _add_lead_in(plan), length, shrinker.rng) for plan in excerpts
+        ]
+        if shrinker.try_plans(*plans):
+            excerpts = list(list_episode_excerpts(shrinker.current))
+        elif shrinker.current is start and length < LIVE_EFFORT.max_length:
             length = _grow(length)
-    return best
+        else:
+            return
 
 
-def fit_time_limit(
-    run: FailingRun, reproduce: Reproducer, has_time_left: Callable[[], bool]
-) -> Plan:
-    """Return the plan of a failing run, with a time limit within which it mostly fails."""
-    rng = Random(f"fit {run.plan.seed}")
-    length = min(max(FIRST_LENGTH, run.plan.time_limit), PROCESS_EFFORT.max_length)
+def _list_first_excerpts(run: FailingRun) -> list[Plan]:
+    """Return the visit that failed, and then ever more episodes.
+
+    Only an earlier crash goes before that visit, if the anomaly goes back to it.
+    """
+    excerpts = list(list_episode_excerpts(run))
+    if run.finding:
+        visit = plan_failing_episode(run.plan, ResolvedPlan(run.plan).system, run.finding)
+        names = _list_names(visit)
+        excerpts = [plan for plan in excerpts if plan.nemesis != visit.nemesis]
+        causes = list(takewhile(lambda plan: names.isdisjoint(_list_names(plan)), excerpts))
+        if visit.nemesis != run.plan.nemesis:
+            excerpts.insert(len(causes), visit)
+    if excerpts and (spread := _spread_writes(run, excerpts[0])):
+        excerpts.insert(0, spread)
+    return excerpts
+
+
+def _list_names(plan: Plan) -> set[str]:
+    return set(list_episode_names(plan))
+
+
+def fit_time_limit(shrinker: Shrinker) -> None:
+    """Give the smallest plan a time limit within which it mostly fails."""
+    run = shrinker.current
+    if shrinker.best is shrinker.original and len(_list_names(run.plan)) > 1:
+        return  # No excerpt has failed, and a shorter limit would not repeat anything.
+    rng = shrinker.rng
+    length = min(max(FIRST_LENGTH, run.plan.time_limit), LIVE_EFFORT.max_length)
     total_time = _measure_time_to_failure(run)
     failures = 1
     misses = 0
-    while failures < TIMED_FAILURES and misses < PROCESS_EFFORT.max_misses and has_time_left():
-        if repeated := reproduce(_make_candidate(run, run.plan, length, rng)):
+    while failures < TIMED_FAILURES and misses < LIVE_EFFORT.max_misses and shrinker.may_continue():
+        if repeated := shrinker.run_once(_make_candidate(run, run.plan, length, rng)):
             failures += 1
             total_time += _measure_time_to_failure(repeated)
         else:
@@ -78,7 +100,7 @@ def fit_time_limit(
             total_time += length
             length = _grow(length)
     needed = _round_up(LENGTH_FACTOR * total_time / failures)
-    return _make_candidate(run, run.plan, min(length, needed), rng)
+    shrinker.frequent = _make_candidate(run, run.plan, min(length, needed), rng)
 
 
 def _make_candidate(run: FailingRun, plan: Plan, length: Nanos, rng: Random) -> Plan:
@@ -124,7 +146,7 @@ def _measure_time_to_failure(run: FailingRun) -> Nanos:
 
 
 def _grow(length: Nanos) -> Nanos:
-    return min(PROCESS_EFFORT.max_length, _round_up(GROWTH * length))
+    return min(LIVE_EFFORT.max_length, _round_up(GROWTH * length))
 
 
 def _round_up(time: float) -> Nanos:

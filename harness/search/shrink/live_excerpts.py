@@ -11,17 +11,34 @@ from weaklink.harness.search.shrink.explicit_faults import get_targets
 from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
 from weaklink.harness.search.shrink.plan_times import (
     LIVE_MARGIN,
+    MIN_TIME_LIMIT,
     floor_to_ms,
     get_fault_end,
     get_fault_start,
     round_times,
     shift_times,
 )
+from weaklink.harness.search.shrink.shrinker import Shrinker
 from weaklink.harness.search.shrink.trimming import truncate_after_failure
 from weaklink.nemesis.catalog import CORRUPT_FILE, MAINTENANCE
 from weaklink.nemesis.targets import NodeSetTarget, name_nodes
 
 RECENT_FAULTS = 3  # How many of the faults before a live failure are tried first.
+
+
+def try_excerpts(shrinker: Shrinker, run: FailingRun) -> None:
+    """Narrow a live run down to a few faults. The plan of `run` lists those that were applied."""
+    plan = truncate_live_run(run)
+    excerpts = list_excerpts(plan)
+    half_length = max(MIN_TIME_LIMIT, run.plan.time_limit // 2)
+    fault_free = replace(plan, nemesis=(), time_limit=min(plan.time_limit, half_length))
+    candidates = list_damage_excerpts(plan, run)
+    candidates += [*excerpts[:1], fault_free, *split_tasks_from_faults(plan)]
+    candidates += [*excerpts[1:], plan]
+    while shrinker.try_plans(*candidates):
+        plan = truncate_live_run(shrinker.current)
+        candidates = list_damage_excerpts(plan, shrinker.current) + list_excerpts(plan)
+        candidates = [candidate for candidate in candidates if not shrinker.has_tried(candidate)]
 
 
 def truncate_live_run(run: FailingRun) -> Plan:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, Nanos, parse_duration, serialize_duration
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 
-MIN_TIME_LIMIT = SECOND // 2
+MIN_TIME_LIMIT = SECOND // 2  # A cluster needs about this long to elect its first leader.
 TRIGGER_SLACK = SECOND // 2  # How much earlier the trigger of a follow-up fault may occur.
 LIVE_MARGIN = 3 * SECOND  # The workload that a live run keeps around its faults and its failure.
 

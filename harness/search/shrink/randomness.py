@@ -67,6 +67,6 @@ def enable_reseeding(plan: Plan) -> Plan:
 def check_invariants_often(run: FailingRun) -> Plan | None:
     """Propose frequent checks, since a run with few events could hide a brief violation."""
     plan = run.plan
-    if run.counterexample or plan_info.driver_kind(plan) is not DriverKind.SIM:
+    if run.counterexample:
         return None
     return replace(plan, driver_options={**plan.driver_options, "check_every": SHRINK_CHECK_EVERY})

@@ -48,7 +48,7 @@ from weaklink.nemesis.targets import (
 
 # The faults in this period before a failure may have made it likely, even if it can do without.
 CONTEXT_TIME = 2 * SECOND
-MAX_EPISODE_EXCERPTS = 2
+MAX_EPISODE_EXCERPTS = 2  # The likely cause, and the period around it. The variants share the time.
 
 
 def list_variants(original: FailingRun, smallest: FailingRun) -> list[Plan]:

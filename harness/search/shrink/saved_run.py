@@ -13,20 +13,16 @@ from msgspec import Struct
 from msgspec.json import decode
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
-from weaklink.harness.base.text import pluralize
 from weaklink.harness.build import build
 from weaklink.harness.build.describe import plan_info
 from weaklink.harness.build.libraries import prepare_dependencies
-from weaklink.harness.build.plan_builder import is_runnable
 from weaklink.harness.check.check_suite import CheckSuite
-from weaklink.harness.drivers.live.processes.scratch_directory import ScratchDirectory
 from weaklink.harness.executors.execution import as_run_result, run_catching_errors
 from weaklink.harness.executors.process_pool import imap_unordered
-from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.interfaces.driver_kind import DriverKind, DriverMode
+from weaklink.harness.interfaces.driver_kind import DriverKind
 from weaklink.harness.plan.migration import dump_saved_plan
 from weaklink.harness.plan.overrides import PlanOverrides
 from weaklink.harness.plan.schema import Plan
@@ -34,6 +30,7 @@ from weaklink.harness.publishing.reports import refresh_index
 from weaklink.harness.report.page.run_page import link_shrunk_run
 from weaklink.harness.report.text.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.results.atomic_files import update_symlink, write_atomic
+from weaklink.harness.results.episode_table import EpisodeFinding
 from weaklink.harness.results.failure_rate import (
     FailureRate,
     load_measured_rate,
@@ -52,45 +49,29 @@ from weaklink.harness.results.run_directory import (
     safe_read_bytes,
 )
 from weaklink.harness.results.run_result import RunResult
+from weaklink.harness.results.saved_table import load_table
 from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import RunOptions
 from weaklink.harness.run.timeout import run_timeout
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
-from weaklink.harness.search.shrink.frequency import (
-    NO_RUNS,
-    PROCESS_EFFORT,
-    SIMULATED_EFFORT,
-    find_frequent_plan,
-    measure_rate,
-)
-from weaklink.harness.search.shrink.live_episodes import fit_time_limit
-from weaklink.harness.search.shrink.repetition import list_variants
-from weaklink.harness.search.shrink.schedule_choices import shrink_schedule_choices
-from weaklink.harness.search.shrink.shrinker import describe_removals, prepare_plan, shrink_run
+from weaklink.harness.search.shrink.frequency import NO_RUNS, measure_rate
+from weaklink.harness.search.shrink.profiles import choose_profile
+from weaklink.harness.search.shrink.shrinker import Goal, Shrinker
+from weaklink.harness.search.shrink.summary import describe_reduction, describe_removals
 from weaklink.harness.search.shrink.trials import (
-    EpisodeTrialRunner,
-    GuestTrialRunner,
     TrialRunner,
     locate_failure,
+    record_schedule_choices,
 )
 from weaklink.harness.search.target_failure import select_target_failure
 from weaklink.harness.search.time_budget import MAX_SHRINK_TIME_S
-from weaklink.nemesis.episodes.visits import group_episodes
 
 # A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S = 10.0
 TRIAL_TIMEOUT_FACTOR = 20
 SMALLEST_PLAN_FILE = "smallest.yaml"  # Next to the shrunk plan, if that had to be longer.
-CONFIRMATION_RUNS = 5  # The attempts that a shrunk live plan gets to fail, if time allows.
-# The fractions of the time at which the searches for a small and for a frequent plan end. The rest
-# is for confirming and measuring the result.
-SIZE_PHASE_END = 0.55
-FREQUENCY_PHASE_END = 0.8
-LIVE_EPISODES_PHASE_END = 0.6  # Those only need a time limit, and their runs are costly to measure.
-# The fraction of the first search that is reserved for the schedule of simulated programs.
-SCHEDULE_TIME_FRACTION = 0.4
 # The elapsed time that shrinking may take on a busy machine, as a multiple of its CPU time limit.
 # A campaign has a deadline, and gives the shrinker at most half of the remaining time.
 MAX_SLOWDOWN = 10
@@ -122,11 +103,13 @@ class NoSmallerPlan(Struct, frozen=True):
         run_count: The number of runs of candidates.
         rate: How often the original plan failed with other seeds, if that was measured.
         reason: Why a smaller plan did not fail once it was saved, if there was one.
+        ran_out_of_time: Whether more time might have found one.
     """
 
     run_count: int
     rate: FailureRate | None = None
     reason: str = ""
+    ran_out_of_time: bool = False
 
 
 class ShrinkOutcome(Struct, frozen=True):
@@ -200,23 +183,20 @@ def shrink_saved_run(
     built = build.load_built_plan(run_dir / PLAN_FILE, warns=False)
     prepare_dependencies(built.plan, built.list_systems()).activate()
     seconds_spent = _start_stopwatch(plan_info.driver_kind(built.plan), max_slowdown)
-
-    def fraction_spent() -> float:
-        return seconds_spent() / max(time_limit / SECOND, 1e-9)
-
-    session = _ShrinkSession(run_dir, built.plan, results_dir, accepted_failures, fraction_spent)
+    session = _ShrinkSession(
+        run_dir, built.plan, results_dir, accepted_failures, time_limit / SECOND, seconds_spent
+    )
     try:
-        smallest, is_minimal = session.find_smallest_plan()
-        frequent = session.find_frequent_plan(smallest)
+        session.shrinker.run_stages()
     except KeyboardInterrupt as interrupt:
         if path := session.save_best_so_far():
             interrupt.add_note(f"the smallest plan so far is saved in {path}")
         raise
-    return session.confirm_and_save(smallest, frequent, is_minimal=is_minimal)
+    return session.confirm_and_save()
 
 
 class _ShrinkSession:
-    """The steps of shrinking one saved run. `fraction_spent` says how much of the time is gone."""
+    """The files of one saved run, and its `shrinker`."""
 
     def __init__(
         self,
@@ -224,97 +204,58 @@ class _ShrinkSession:
         plan: Plan,
         results_dir: Path,
         accepted_failures: Mapping[str, str],
-        fraction_spent: Callable[[], float],
+        time_limit_s: float,
+        seconds_spent: Callable[[], float],
     ) -> None:
         self._run_dir = run_dir
         self._plan = plan
         self._results_dir = results_dir
-        self._fraction_spent = fraction_spent
-        self._effort = SIMULATED_EFFORT if plan.driver.is_simulated else PROCESS_EFFORT
+        self._seconds_left: Callable[[], float] = lambda: time_limit_s - seconds_spent()
         self._stored = load_run(run_dir)
         self._signature, expect = select_target_failure(run_dir, plan.expect)
-        self._original = _load_original_failure(
-            replace(plan, expect=expect), self._stored, self._signature
-        )
-        self._smallest_run = self._original
-        self._first_runs = NO_RUNS  # Of the frequent plan; see `measure_rate`.
+        self._original = _load_original_failure(run_dir, plan, self._stored, self._signature)
         plan_files = (run_dir / SHRUNK_PLAN_FILE, run_dir / SMALLEST_PLAN_FILE)
         self._earlier_plans = {path: safe_read_bytes(path) for path in plan_files if path.exists()}
 
-        run_duration_s = self._stored.results.get("duration_s", 0.0)
-        self._trials = _choose_trial_runner(plan)(
+        self._run_duration_s = self._stored.results.get("duration_s", 0.0)
+        self._trials = TrialRunner(
             self._signature,
-            self._original,
-            saved_expect=plan.expect,
-            timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
+            expect,
+            plan,
+            timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * self._run_duration_s),
             accepted_failures=accepted_failures,
-            has_time_left=lambda: fraction_spent() < SIZE_PHASE_END,
+        )
+        self._profile = choose_profile(self._original)
+        self.shrinker = Shrinker(
+            self._original,
+            self._profile,
+            self._trials.run_once,
+            lambda: seconds_spent() / max(time_limit_s, 1e-9),
+            record_schedule_choices,
         )
 
     def _has_time_left(self) -> bool:
-        return self._fraction_spent() < 1
-
-    def find_smallest_plan(self) -> tuple[Plan, bool]:
-        """Return the smallest failing plan, and whether the search finished in time."""
-        has_schedule = plan_info.driver_kind(self._plan).capabilities.controls_schedule
-        end = SIZE_PHASE_END * (1 - SCHEDULE_TIME_FRACTION) if has_schedule else SIZE_PHASE_END
-        self._smallest_run = shrink_run(
-            self._original, self._trials, lambda: self._fraction_spent() / end
-        )
-        plan = self._smallest_run.plan
-        is_minimal = self._fraction_spent() < end
-        if has_schedule:
-            plan = shrink_schedule_choices(
-                plan,
-                _record_schedule_choices(plan),
-                self._trials,
-                lambda: self._fraction_spent() < SIZE_PHASE_END,
-            )
-        return plan, is_minimal and self._fraction_spent() < SIZE_PHASE_END
-
-    def find_frequent_plan(self, smallest: Plan) -> Plan:
-        """Return a plan that fails with most seeds, or else `smallest`."""
-        original = replace(self._original, plan=prepare_plan(self._original))
-        if _has_live_episodes(smallest):
-            is_narrowed = self._smallest_run is not self._original
-            if not is_narrowed and _count_episodes(smallest) > 1:
-                return smallest
-            return fit_time_limit(
-                self._smallest_run if is_narrowed else original,
-                self._trials.run_once,
-                lambda: self._fraction_spent() < LIVE_EPISODES_PHASE_END,
-            )
-        variants = [
-            replace(plan, expect=self._plan.expect)  # A guest's run depends on the whole text.
-            for plan in list_variants(original, self._smallest_run)
-            if is_runnable(plan)
-        ]
-        frequent, self._first_runs = find_frequent_plan(
-            smallest,
-            variants,
-            self._trials.run_once,
-            self._effort,
-            lambda: self._fraction_spent() < FREQUENCY_PHASE_END,
-        )
-        return frequent
+        return self._seconds_left() > 0
 
     def save_best_so_far(self) -> Path | None:
         """Save the smallest plan that has failed, if there is one, and return its path."""
-        if self._trials.best is self._original:
+        if self.shrinker.best is self._original:
             return None
-        return self._save_plan(self._trials.best.plan, SHRUNK_PLAN_FILE).path
+        return self._save_plan(self.shrinker.best.plan, SHRUNK_PLAN_FILE).path
 
-    def confirm_and_save(
-        self, smallest: Plan, frequent: Plan, *, is_minimal: bool
-    ) -> ShrinkResult | NoSmallerPlan:
+    def confirm_and_save(self) -> ShrinkResult | NoSmallerPlan:
         """Save the plans, and keep them only if they fail when they are read back.
 
         If the driver is deterministic, the saved run is that of the smallest plan, which is easier
         to debug. Otherwise only the frequent plan is of use.
         """
+        smallest = self.shrinker.best.plan
+        frequent = self.shrinker.frequent or smallest
+        first_runs = self.shrinker.first_runs
         search_runs = self._trials.run_count
+        unchanged = NoSmallerPlan(search_runs, ran_out_of_time=bool(self.shrinker.missed_goals))
         if frequent == self._original.plan:
-            return self._keep_original(search_runs, first_runs=self._first_runs)
+            return self._keep_original(unchanged, first_runs)
         shrunk = shown = self._save_plan(frequent, SHRUNK_PLAN_FILE)
         (self._run_dir / SMALLEST_PLAN_FILE).unlink(missing_ok=True)
         if frequent is not smallest and self._plan.driver.is_deterministic:
@@ -324,26 +265,33 @@ class _ShrinkSession:
                 frequent = smallest
                 shrunk = shown = self._save_plan(smallest, SHRUNK_PLAN_FILE)
 
-        outcome = self._run_until_failure(shown)
+        outcome, attempts_left = self._run_until_failure(shown)
         fault_count = _count_faults(shown, outcome)
         if not self._trials.reproduces_failure(outcome):
             self._discard(outcome)
-            return self._keep_original(search_runs, _explain_lost_failure(shown, outcome))
+            reason = self._profile.lost_failure_cause
+            if outcome.exit_code == EXIT_ERROR:
+                reason = outcome.summary
+            elif attempts_left:
+                reason = "there was no time for further attempts"
+                unchanged = replace(unchanged, ran_out_of_time=True)
+            return self._keep_original(replace(unchanged, reason=reason))
         # Live runs vary, so this one may be larger than the original.
         if frequent is smallest and not self._original.can_shrink_to(fault_count, outcome.ops):
             self._discard(outcome)
-            return self._keep_original(search_runs)
+            return self._keep_original(unchanged)
 
-        summary = _describe_reduction(self._original, shown, fault_count, outcome.ops, search_runs)
-        if not is_minimal:
+        summary = describe_reduction(self._original, shown, fault_count, outcome.ops, search_runs)
+        if self.shrinker.missed_goals:
             summary += ", before time ran out"
         summary += _describe_schedule_choices(shown, self._run_dir)
-        rate = self._measure_rate(shrunk, self._first_runs)
+        rate = self._measure_rate(shrunk, first_runs)
         self._save_plan(shrunk, SHRUNK_PLAN_FILE, f"It failed in {rate} with other seeds.")
         save_measured_rate(self._run_dir / SHRUNK_PLAN_FILE, str(self._signature), rate)
         subject = "it" if shown is shrunk else "this plan"
         summary += f"; with other seeds, {subject} fails in {rate}"
         self._link_runs(outcome, shown, summary)
+        is_minimal = Goal.SIZE not in self.shrinker.missed_goals
         return ShrinkResult(shrunk, is_minimal, outcome, rate, f"{summary}: {shrunk.path}")
 
     def _format_command(self, plan: Plan) -> str:
@@ -352,14 +300,15 @@ class _ShrinkSession:
     def _save_plan(self, plan: Plan, file_name: str, comment: str = "") -> Plan:
         """Write a plan to the run's directory, and return it as it is read from there."""
         path = self._run_dir / file_name
-        plan = replace(plan, name=self._plan.name, path=path, expect=self._plan.expect)
+        plan = replace(plan, name=self._plan.name, path=path)
         write_atomic(path, dump_saved_plan(plan, self._format_command(plan), comment).encode())
         return build.load_built_plan(path, warns=False).plan
 
-    def _run_until_failure(self, plan: Plan) -> RunResult:
+    def _run_until_failure(self, plan: Plan) -> tuple[RunResult, int]:
         """Run a plan in a new process, which has no state from the trials, and save the run.
 
-        A live plan gets several attempts, of which only the last is kept.
+        A live plan gets several attempts, of which only the last is kept. Return that, and how
+        many attempts were left.
         """
         command = self._format_command(plan)
         options = RunOptions(
@@ -368,33 +317,33 @@ class _ShrinkSession:
             accepted_failures=self._trials.accepted_failures,
         )
         execute = partial(run_catching_errors, options=options)
-        attempts_left = 1 if plan.driver.is_deterministic else CONFIRMATION_RUNS
+        attempts_left = self._profile.effort.confirmations
         while True:
             ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
             outcome = as_run_result(result, plan, command)
             attempts_left -= 1
-            if self._trials.reproduces_failure(outcome):
-                return outcome
-            if not (attempts_left and self._has_time_left()):
-                return outcome
+            may_retry = attempts_left and self._has_time_left()
+            if self._trials.reproduces_failure(outcome) or not may_retry:
+                return outcome, attempts_left
             if outcome.directory:
                 delete_run_directory(outcome.directory)
 
     def _measure_rate(self, plan: Plan, first_runs: FailureRate) -> FailureRate:
-        max_runs = self._effort.measured_runs
+        max_runs = self._profile.effort.measured_runs
         return measure_rate(plan, self._trials.run_once, max_runs, self._has_time_left, first_runs)
 
     def _keep_original(
-        self, search_runs: int, reason: str = "", first_runs: FailureRate = NO_RUNS
+        self, result: NoSmallerPlan, first_runs: FailureRate = NO_RUNS
     ) -> NoSmallerPlan:
-        """Measure the original plan, unless an earlier attempt has measured a shrunk one."""
+        """Measure the original plan if a run fits, unless a shrunk one was measured earlier."""
         measured = load_measured_rate(self._run_dir, str(self._signature))
-        if (measured and measured[0].name == SHRUNK_PLAN_FILE) or not self._has_time_left():
-            return NoSmallerPlan(search_runs, reason=reason)
+        has_shrunk_rate = measured and measured[0].name == SHRUNK_PLAN_FILE
+        if has_shrunk_rate or self._seconds_left() < self._run_duration_s:
+            return result
         rate = self._measure_rate(self._plan, first_runs)
         if rate.failed:  # Otherwise the bug may be fixed, and an earlier rate is still needed.
             save_measured_rate(self._run_dir / PLAN_FILE, str(self._signature), rate)
-        return NoSmallerPlan(search_runs, rate, reason)
+        return replace(result, rate=rate)
 
     def _discard(self, outcome: RunResult) -> None:
         """Undo saving the plans, delete their run, and point `latest` back at the original run."""
@@ -423,37 +372,6 @@ class _ShrinkSession:
                 link_shrunk_run(directory, note)
 
 
-def _has_live_episodes(plan: Plan) -> bool:
-    return plan.has_episodes and plan.driver is DriverMode.LIVE
-
-
-def _count_episodes(plan: Plan) -> int:
-    return len(group_episodes(plan.nemesis))
-
-
-def _choose_trial_runner(plan: Plan) -> type[TrialRunner]:
-    if plan.driver is DriverMode.VM:
-        return GuestTrialRunner
-    return EpisodeTrialRunner if _has_live_episodes(plan) else TrialRunner
-
-
-def _describe_reduction(
-    original: FailingRun, shrunk_plan: Plan, fault_count: int, op_count: int, run_count: int
-) -> str:
-    runs = pluralize(run_count, "run")
-    if _has_live_episodes(shrunk_plan):
-        return (
-            f"from {pluralize(_count_episodes(original.plan), 'episode')} to "
-            f"{_count_episodes(shrunk_plan)}, repeated for up to "
-            f"{format_duration(shrunk_plan.time_limit)}, in {runs}"
-        )
-    has_same_size = (fault_count, op_count) == (original.fault_count, original.op_count)
-    if has_same_size and shrunk_plan.driver_options.get("schedule_choices") is None:
-        return f"no smaller failing plan was found in {runs}"
-    original_size = _format_size(original.fault_count, original.op_count)
-    return f"from {original_size} to {_format_size(fault_count, op_count)}, in {runs}"
-
-
 def _describe_schedule_choices(shrunk_plan: Plan, run_dir: Path) -> str:
     """Return the summary's clause on the remaining scheduling choices, or "" if none are fixed."""
     choices = shrunk_plan.driver_options.get("schedule_choices")
@@ -464,19 +382,8 @@ def _describe_schedule_choices(shrunk_plan: Plan, run_dir: Path) -> str:
     return f"; {len(choices) or 'none'} of {original_count:,} random scheduling choices remain"
 
 
-def _explain_lost_failure(plan: Plan, outcome: RunResult) -> str:
-    """Return why a plan that failed as a candidate did not fail once it was saved."""
-    if outcome.exit_code == EXIT_ERROR:
-        return outcome.summary
-    if plan.driver is DriverMode.VM:
-        return "a file that the guest reads has changed, or a program does not repeat"
-    if plan.driver.is_deterministic:
-        return "state leaks between runs, or the code depends on the iteration order of a set"
-    return "it fails too rarely"
-
-
 def _load_original_failure(
-    plan: Plan, stored: StoredRun, signature: FailureSignature
+    run_dir: Path, plan: Plan, stored: StoredRun, signature: FailureSignature
 ) -> FailingRun:
     """Load a saved run as the starting point for shrinking.
 
@@ -486,23 +393,19 @@ def _load_original_failure(
     all_checkers = build.assemble_test(replace(plan, stop_on="")).checkers
     checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
     results = CheckSuite(checkers, stored.history).explain(findings_only=True)
-    return locate_failure(
-        plan, stored.history, results, stored.results.get("metrics", {}), signature
-    )
+    metrics = stored.results.get("metrics", {})
+    run = locate_failure(plan, stored.history, results, metrics, signature)
+    return replace(run, finding=_find_episode_finding(run_dir, signature))
 
 
-def _record_schedule_choices(plan: Plan) -> dict[str, int]:
-    """Run a simulated plan, and return the random delays and thread switches that it chose.
-
-    The result has the format of the driver option `schedule_choices`, which replays them.
-    """
-    test = build.assemble_test(plan)
-    with ScratchDirectory() as scratch_dir:
-        interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
-        test.driver.drive(
-            replace(test.driver_config, directory=scratch_dir), interpreter, lambda status: None
-        )
-        return decode((scratch_dir / CHOICES_FILE).read_bytes(), type=dict[str, int])
+def _find_episode_finding(run_dir: Path, signature: FailureSignature) -> EpisodeFinding | None:
+    """Return the run's own finding with a signature. Its table may also have those of others."""
+    table = load_table(run_dir)
+    for finding in table.findings:
+        is_own = finding.run == run_dir.resolve().name or not table.has_other_runs
+        if is_own and finding.visit and finding.signature == str(signature):
+            return finding
+    return None
 
 
 def _count_faults(plan: Plan, outcome: RunResult) -> int:
@@ -512,7 +415,3 @@ def _count_faults(plan: Plan, outcome: RunResult) -> int:
     except UserError:
         history = None
     return len(extract_applied_faults(plan, history) if history else plan.nemesis)
-
-
-def _format_size(fault_count: int, op_count: int) -> str:
-    return f"{pluralize(fault_count, 'fault')} and {pluralize(op_count, 'operation')}"

@@ -1,329 +1,291 @@
-"""Shrink a failing plan to a smaller one that still reproduces the failure.
+"""Try candidate plans in stages, and keep the smallest run that reproduces the failure.
 
 This is delta debugging (Zeller and Hildebrandt 2002): remove something and run again. A removal can
 change the timing of everything after it, so one miss (a candidate that does not reproduce the
-failure) proves little. The passes therefore take turns, the one with the fewest misses first, and
-each is tried many times.
+failure) proves little. The passes of a stage therefore take turns, the one with the fewest misses
+first, and each is tried many times. A *pass* is a function that proposes its largest reduction
+first, and returns None if it has no candidate.
 
-1. Give faults explicit times and targets, and end the run at the failure.
-2. Remove the start of the run, which makes all later attempts cheaper.
-3. List the operations in the plan (`ops`), so that they stay fixed while faults are removed.
-4. Remove operations. This comes last, because busy clients hit more race windows.
-
-Step 1 does not change anything that happens before the failure.
-
-A live system has time for only a dozen runs, and no two are alike. Its step 1 therefore tries short
-excerpts of the fault schedule, which cost the least and gain the most. The driver `vm`
-is as costly, and is treated alike. Before step 2, a database's spellings are deleted, because those
-that remain often name the bug, and a guest's thread stalls are narrowed.
-
-This module orders the steps, and keeps the smallest failing run. The other modules propose plans:
-`explicit_faults`, `live_excerpts` and `stall_narrowing` for step 1, `trimming` and `randomness` for
-step 2, and `explicit_ops`, `deletion` and `simplification` for the rest. A *pass* is a function
-that proposes its largest reduction first, and returns None if it has no candidate.
+Nothing here depends on the driver or on the kind of failure; `profiles` has those choices.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from enum import Enum, auto
 from random import Random
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.build.describe import plan_info
-from weaklink.harness.build.safe_settings import flatten_options
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
-from weaklink.harness.search.random_plans.features import SPELLINGS, list_spellings
-from weaklink.harness.search.shrink.deletion import (
-    ProbabilisticDeletion,
-    estimate_fault_priors,
-    estimate_op_priors,
-    merge_faults,
-)
-from weaklink.harness.search.shrink.episodes import (
-    list_episode_excerpts,
-    replace_episodes_with_timers,
-)
-from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
-from weaklink.harness.search.shrink.explicit_ops import MAX_SCHEDULED_OPS, make_ops_explicit
 from weaklink.harness.search.shrink.failing_run import FailingRun, Reproducer, ShrinkPass
-from weaklink.harness.search.shrink.live_episodes import narrow_episodes
-from weaklink.harness.search.shrink.live_excerpts import (
-    list_damage_excerpts,
-    list_excerpts,
-    split_tasks_from_faults,
-    truncate_live_run,
-)
-from weaklink.harness.search.shrink.plan_times import MIN_TIME_LIMIT, floor_to_ms
-from weaklink.harness.search.shrink.randomness import (
-    check_invariants_often,
-    perturb_randomness,
-    stabilize_randomness,
-)
-from weaklink.harness.search.shrink.simplification import relax_directories, simplify_config
-from weaklink.harness.search.shrink.spellings import SpellingDeletion
-from weaklink.harness.search.shrink.stall_narrowing import narrow_stalls
-from weaklink.harness.search.shrink.trimming import (
-    FAILURE_SLACK,
-    is_short,
-    lower_rate,
-    lower_thresholds,
-    trim_end,
-    trim_start,
-    truncate_after_failure,
-)
+from weaklink.harness.search.shrink.frequency import NO_RUNS, FrequencyEffort
+from weaklink.harness.search.shrink.plan_times import floor_to_ms
+from weaklink.harness.search.shrink.randomness import perturb_randomness
 
-SPELLING_PHASE_END = 0.7  # The fraction of the budget at which only deleting spellings ends.
-STALL_PHASE_END = 0.6  # The fraction of the budget at which narrowing the stalls ends.
-TIME_PHASE_END = 0.3  # The fraction of the budget at which step 2 ends.
-FAULT_PHASE_END = 0.5  # The fraction at which step 3 ends.
+# A pass is given up after as many misses as half of the run's size, because a larger run has more
+# to try. Without this limit, the passes of a large run would never be restarted.
+MAX_MISSES = 200
+# The misses with which a late pass begins. The others cycle through six cuts, so each of those is
+# tried first, and the late pass then works on a cheaper run.
+LATE_PASS_MISSES = 8
+FIRST_REDUCTION_ATTEMPTS = 2  # The original may fail rarely, so half as often must suffice.
+
+StageFunction = Callable[["Shrinker"], object]
 
 
-def shrink_run(
-    original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
-) -> FailingRun:
-    """Return the smallest failing run that is found within the time budget.
+class Goal(Enum):
+    """What is missing if a stage runs out of time."""
 
-    The result is no larger than `original`, as `FailingRun.can_shrink_to` defines. It is
-    `original` itself if no candidate reproduced the failure.
-    `budget_used` returns the fraction of the budget that has been spent.
+    HEAD_START = auto()  # Nothing, because a later stage has the same passes.
+    SIZE = auto()
+    FREQUENCY = auto()
+
+
+class Stage(Struct, frozen=True):
+    """One step of shrinking.
+
+    Attributes:
+        run: Tries the stage's candidates.
+        share: The fraction of the remaining time that it may use. It leaves the rest to the later
+            stages, and finally to confirming and measuring the result.
+        is_needed: Whether it has anything to do for a run. Its passes stop once it has not.
+        goal: What it achieves.
     """
-    if original.plan.has_episodes:
-        return _shrink_episodes(original, reproduce, budget_used)
-    plan = prepare_plan(original)
-    shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
-    start = shrinker.best
 
-    # Step 1: fix the times and targets of the faults, and end the run at the failure.
-    timed = replace(plan, nemesis=extract_applied_faults(plan, original.history))
-    if original.depends_on_load:
-        shrinker.try_plans(timed)
-        deletion = ProbabilisticDeletion("nemesis", estimate_fault_priors)
-        shrinker.run_passes((deletion,), 1, lambda run: run.fault_count <= 1)
-        return original if shrinker.best is start else shrinker.best
-    timed_run = replace(start, plan=timed)
-    if plan.driver.is_simulated or plan.ops is not None:
-        shrinker.try_plans(
-            truncate_after_failure(timed_run, FAILURE_SLACK),
-            truncate_after_failure(timed_run, 0),
-            timed,
-        )
-        shrinker.try_plans(check_invariants_often(shrinker.best))
-    elif plan.driver.is_deterministic:
-        # Only an earlier end keeps the guest's schedule. The later faults must stay in the plan,
-        # because the cluster is prepared for them.
-        if truncated := truncate_after_failure(start, FAILURE_SLACK):
-            shrinker.try_plans(replace(plan, time_limit=truncated.time_limit))
-        best = shrinker.best
-        faults = extract_applied_faults(best.plan, best.history)
-        shrinker.try_excerpts(replace(best, plan=replace(best.plan, nemesis=faults)))
-    else:
-        shrinker.try_excerpts(timed_run)
-    shrinker.try_plans(relax_directories(shrinker.best.plan))
-    spelling_passes = (SpellingDeletion(),) if list_spellings(plan) else ()
-    if spelling_passes:
-        shrinker.run_passes(
-            spelling_passes, SPELLING_PHASE_END, lambda run: len(list_spellings(run.plan)) <= 1
-        )
-    stall_passes = (narrow_stalls,) if shrinker.best.stalled_nodes else ()
-    if stall_passes:
-        shrinker.run_passes((narrow_stalls, trim_end), STALL_PHASE_END, lambda run: False)
-
-    # Step 2: shorten the run.
-    if shrinker.best.plan.ops is None:
-        shrinker.run_passes(
-            (trim_start, lower_thresholds, trim_end, stabilize_randomness),
-            TIME_PHASE_END,
-            is_short,
-        )
-
-    # Step 3: fix the operations, and remove faults.
-    shrinker.try_explicit_ops()
-    fault_passes: tuple[ShrinkPass, ...] = (
-        *spelling_passes,
-        ProbabilisticDeletion("nemesis", estimate_fault_priors),
-        merge_faults,
-    )
-    shrinker.run_passes(fault_passes, FAULT_PHASE_END, lambda run: run.fault_count <= 1)
-
-    # Step 4: remove operations, and try all other reductions again.
-    passes: tuple[ShrinkPass, ...] = (
-        ProbabilisticDeletion("ops", estimate_op_priors),
-        *fault_passes,
-        *stall_passes,
-        trim_end,
-        trim_start,
-        lower_thresholds,
-        lower_rate,
-        stabilize_randomness,
-        simplify_config,
-    )
-    if shrinker.best.op_count > MAX_SCHEDULED_OPS:
-        shrinker.run_passes(passes, 1, lambda run: run.op_count <= MAX_SCHEDULED_OPS)
-        shrinker.try_explicit_ops()
-    previous_best = None
-    while budget_used() < 1 and shrinker.best is not previous_best:  # Retry earlier misses.
-        previous_best = shrinker.best
-        shrinker.run_passes(passes, 1, lambda run: False)
-        shrinker.try_explicit_ops()
-    return original if shrinker.best is start else shrinker.best
+    run: StageFunction
+    share: float
+    is_needed: Callable[[FailingRun], bool] = lambda run: True
+    goal: Goal = Goal.HEAD_START
 
 
-def prepare_plan(original: FailingRun) -> Plan:
+class TrialPolicy(Struct, frozen=True):
+    """Which runs decide whether a candidate replaces the smallest plan.
+
+    Attributes:
+        seeds: How many seeds it gets to fail, at first and at most. One more is added whenever
+            only the last one failed, because the failure may be too rare for so few.
+        repeats: How often in a row it must then fail again, at first and at most. One more is added
+            after each fluke. Otherwise one of many attempts would yield a plan that rarely fails.
+        screens_without_recovery: Whether it first runs without the recovery phase, to save time,
+            if the failure precedes that.
+        compares_size: False if candidates are smaller by construction, however long they run.
+    """
+
+    seeds: tuple[int, int] = (1, 1)
+    repeats: tuple[int, int] = (0, 0)
+    screens_without_recovery: bool = False
+    compares_size: bool = True
+
+
+class Profile(Struct, frozen=True):
+    """How one failure is shrunk.
+
+    Attributes:
+        policy: How candidates are tried.
+        effort: How many runs the search for a frequent plan, and its confirmation, can afford.
+        lost_failure_cause: Why a plan that failed as a candidate may not fail once it is saved.
+        stages: The stages, in order.
+    """
+
+    policy: TrialPolicy
+    effort: FrequencyEffort
+    lost_failure_cause: str
+    stages: Sequence[Stage] = ()
+
+
+def prepare_plan(run: FailingRun) -> Plan:
     """Return the plan of a run, without the keys that would get in the way of changing it."""
-    plan = _simplify_metadata(original.plan)
+    plan = replace(run.plan, description="", test_count=1, stop_on="")
     if plan.has_episodes:  # The thresholds say whether an episode waits for a failover.
-        return replace(plan, thresholds=original.plan.thresholds)
-    end = plan_info.find_workload_end(plan, original.history)
+        return plan
+    plan = replace(plan, thresholds=NO_THRESHOLDS)
+    end = plan_info.find_workload_end(plan, run.history)
     if end < plan.time_limit:
         # Otherwise a simpler plan would reach `max_events` later, and so run for longer.
         return replace(plan, time_limit=floor_to_ms(end) + MS)
     return plan
 
 
-def _simplify_metadata(plan: Plan) -> Plan:
-    return replace(plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS)
+class Shrinker:
+    """The state of shrinking one failure.
 
+    Args:
+        original: The run that failed.
+        profile: How to shrink it.
+        reproduce: Runs a plan once, and returns the run if it fails in the same way.
+        budget_used: Returns the fraction of the time that has been spent.
+        record_choices: Returns the decisions that a process simulation makes in a plan's run.
 
-def _shrink_episodes(
-    original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
-) -> FailingRun:
-    """Narrow a run down to a few episodes. If their faults also fail on timers, shrink those."""
-    plan = prepare_plan(original)
-    start = replace(original, plan=plan)
-    if not plan.driver.is_deterministic:
-        narrowed = narrow_episodes(start, reproduce, lambda: budget_used() < 1)
-        return original if narrowed is start else narrowed
-    shrinker = _Shrinker(start, reproduce, budget_used)
-    while shrinker.try_plans(*list_episode_excerpts(shrinker.best)) and budget_used() < 1:
-        pass  # Each failure names new suspects.
-    best = original if shrinker.best.plan is plan else shrinker.best
-    if best.plan.driver.is_simulated and budget_used() < 1:
-        if timed := reproduce(_simplify_metadata(replace_episodes_with_timers(best))):
-            shrunk = shrink_run(timed, reproduce, budget_used)
-            if shrunk.size <= best.size and original.can_shrink_to(
-                shrunk.fault_count, shrunk.op_count
-            ):
-                return shrunk
-    return best
-
-
-class _Shrinker:
-    """Tries candidate plans, and keeps the smallest failing run in `best`.
-
-    `reproduce(plan)` runs a candidate plan, and returns the run if it fails in the same way, or
-    else None. `budget_used` returns the fraction of the time budget that has been spent.
+    Attributes:
+        best: The smallest failing run so far. It is `original` itself until a candidate fails.
+        current: The run from which candidates are derived. It is `best` with its plan prepared,
+            except on a detour.
+        frequent: The plan that fails with most seeds, if a stage has chosen one.
+        first_runs: The runs of that plan which may count for its rate; see `measure_rate`.
+        missed_goals: Those of the stages that ran out of time.
     """
 
     def __init__(
-        self, original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
+        self,
+        original: FailingRun,
+        profile: Profile,
+        reproduce: Reproducer,
+        budget_used: Callable[[], float],
+        record_choices: Callable[[Plan], Mapping[str, int]] = lambda plan: {},
     ) -> None:
-        self.best = self._original = original
+        self.original = self.best = original
+        self.current = replace(original, plan=prepare_plan(original))
+        self.profile = profile
+        self.record_choices = record_choices
+        self.frequent: Plan | None = None
+        self.first_runs = NO_RUNS
+        self.missed_goals: set[Goal] = set()
+        self.rng = Random(original.plan.seed)
         self._reproduce = reproduce
         self._budget_used = budget_used
-        self._rng = Random(original.plan.seed)
+        self._largest = original  # No candidate may have more faults or operations.
+        self._stage = profile.stages[0]
+        self._stage_end = 1.0
+        self._run_cost: float | None = None  # The fraction of the time that the latest run took.
+        self._seed_count = profile.policy.seeds[0]
+        self._repeat_count = profile.policy.repeats[0]
         self._tried: set[int] = set()
 
-    def try_plans(self, *plans: Plan | None) -> bool:
-        """Run `plans` until one reproduces the failure and is no larger than the best run so far.
+    def run_stages(self) -> None:
+        """Give each stage that is needed its share of the time that remains."""
+        for stage in self.profile.stages:
+            if stage.is_needed(self.current):
+                used = self._budget_used()
+                self._stage = stage
+                self._stage_end = used + stage.share * (1 - used)
+                stage.run(self)
+        self.missed_goals.discard(Goal.HEAD_START)
 
-        That run becomes the new `best`. Returns whether there was one.
+    def may_continue(self) -> bool:
+        """Return whether the stage may start another run. If not, it has missed its goal.
+
+        A live run may take minutes, so half of it must fit, going by the previous one, and half of
+        the repeats that a smaller plan needs. The very first run always starts.
         """
-        for plan in filter(None, plans):
-            self._tried.add(hash(repr(plan)))
-            run = self._reproduce(plan)
-            original = self._original
-            if (
-                run
-                and original.can_shrink_to(run.fault_count, run.op_count)
-                and run.size <= self.best.size
-            ):
-                self.best = run
-                return True
-            if self._budget_used() >= 1:
-                break
+        if self._run_cost is None:
+            return True
+        is_reducing = self._stage.goal is not Goal.FREQUENCY and self.best is not self.original
+        run_count = 1 + self._repeat_count if is_reducing else 1
+        if self._budget_used() + run_count * self._run_cost / 2 < self._stage_end:
+            return True
+        self.missed_goals.add(self._stage.goal)
         return False
 
-    def try_excerpts(self, timed_run: FailingRun) -> None:
-        """Narrow a live run down to a few faults. The plan of `timed_run` lists those applied."""
-        plan = truncate_live_run(timed_run)
-        excerpts = list_excerpts(plan)
-        half_length = max(MIN_TIME_LIMIT, timed_run.plan.time_limit // 2)
-        fault_free = replace(plan, nemesis=(), time_limit=min(plan.time_limit, half_length))
-        candidates = list_damage_excerpts(plan, timed_run)
-        candidates += [*excerpts[:1], fault_free, *split_tasks_from_faults(plan)]
-        candidates += [*excerpts[1:], plan]
-        while self.try_plans(*candidates) and self._budget_used() < 1:
-            plan = truncate_live_run(self.best)
-            candidates = [
-                candidate
-                for candidate in list_damage_excerpts(plan, self.best) + list_excerpts(plan)
-                if hash(repr(candidate)) not in self._tried
-            ]
+    def run_once(self, plan: Plan) -> FailingRun | None:
+        """Run a plan, and return the run if it shows the failure, whatever its size."""
+        start = self._budget_used()
+        run = self._reproduce(plan)
+        self._run_cost = self._budget_used() - start
+        return run
 
-    def try_explicit_ops(self) -> None:
-        """Try to reproduce the failure with a fixed list of operations instead of random ones.
+    def try_plans(self, *plans: Plan | None) -> bool:
+        """Try `plans` until one fails and is no larger than `current`, which it then replaces.
 
-        The list is taken from the smallest failing run so far.
+        Return whether there was one.
         """
-        if self.best.plan.ops is not None or self._budget_used() >= 1:
-            return
-        if explicit_plan := make_ops_explicit(self.best):
-            self.try_plans(
-                truncate_after_failure(replace(self.best, plan=explicit_plan), 0), explicit_plan
-            )
+        for plan in filter(None, plans):
+            if not self.may_continue():
+                break
+            self._tried.add(hash(repr(plan)))
+            run = self._find_failure(plan)
+            if run and self._is_no_larger(run, self.current) and self._fails_again(run.plan):
+                self._keep(run)
+                return True
+        return False
+
+    def has_tried(self, plan: Plan) -> bool:
+        """Return whether a plan was among the candidates of `try_plans`."""
+        return hash(repr(plan)) in self._tried
+
+    def try_detour(self, plan: Plan) -> None:
+        """Continue from a plan if it fails, even if it is larger, because it may shrink further."""
+        if self.may_continue() and (run := self.run_once(plan)):
+            self._largest = run
+            self._keep(run)
+            self.current = replace(run, plan=prepare_plan(run))
 
     def run_passes(
-        self,
-        passes: Sequence[ShrinkPass],
-        budget_limit: float,
-        is_done: Callable[[FailingRun], bool],
+        self, passes: Sequence[ShrinkPass], late_passes: Sequence[ShrinkPass] = ()
     ) -> None:
-        """Shrink the failing run by repeatedly trying the smaller plans from `passes`.
-
-        The smallest failing run is kept in `self.best`. Shrinking also stops once every pass has
-        failed many times in a row; the limit is higher for larger runs.
-
-        Args:
-            passes: Functions that each propose a smaller plan.
-            budget_limit: Stop when this fraction of the time budget has been spent.
-            is_done: Stop when this function returns True for the smallest failing run.
-        """
-        misses = dict.fromkeys(passes, 0)
-        if simplify_config in misses:  # Delay this pass, which is cheaper once the run is small.
-            misses[simplify_config] = 8
-
-        while self._budget_used() < budget_limit and not is_done(self.best):
-            shrink_pass = min(passes, key=misses.__getitem__)
-            if misses[shrink_pass] >= min(200, self.best.size // 2):
+        """Try the plans that passes propose, until the stage ends or each has missed too often."""
+        misses = dict.fromkeys(passes, 0) | dict.fromkeys(late_passes, LATE_PASS_MISSES)
+        while self._stage.is_needed(self.current):
+            shrink_pass = min(misses, key=misses.__getitem__)
+            if misses[shrink_pass] >= min(MAX_MISSES, self.current.size // 2):
                 return
-            plan = shrink_pass(self.best, misses[shrink_pass], self._rng)
-            if plan and hash(repr(plan)) in self._tried:
-                plan = perturb_randomness(plan, self._rng)
+            if not self.may_continue():
+                return
+            plan = shrink_pass(self.current, misses[shrink_pass], self.rng)
+            if plan and self.has_tried(plan):
+                plan = perturb_randomness(plan, self.rng)
             misses[shrink_pass] = 0 if self.try_plans(plan) else misses[shrink_pass] + 1
 
+    def _keep(self, run: FailingRun) -> None:
+        self.current = run
+        if self._is_no_larger(run, self.best) and self._fits_into(run, self.original):
+            self.best = run
 
-def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
-    """Describe what shrinking removed, in phrases such as "2 of 3 kill faults"."""
-    old_counts = Counter(fault.name for fault in original.nemesis)
-    new_counts = Counter(fault.name for fault in shrunk_plan.nemesis)
-    removals = [
-        f"{count} of {old_counts[name]} {name} faults"
-        for name, count in (old_counts - new_counts).items()
-    ]
-    sizes = {
-        "nodes": (original.nodes, shrunk_plan.nodes),
-        "clients": (original.concurrency, shrunk_plan.concurrency),
-        "spellings": (len(list_spellings(original)), len(list_spellings(shrunk_plan))),
-        "keys": (original.workload.options.get("keys"), shrunk_plan.workload.options.get("keys")),
-    }
-    for noun, (before, after) in sizes.items():
-        if isinstance(before, int) and isinstance(after, int) and after < before:
-            removals.append(f"{before - after} of {before} {noun}")
-    options = set(original.driver_options) - {*shrunk_plan.driver_options, "schedule_depth"}
-    options |= set(original.workload.options) - set(shrunk_plan.workload.options)
-    system_options = flatten_options(original.system.options)
-    options |= set(system_options) - {*flatten_options(shrunk_plan.system.options), SPELLINGS}
-    return (*removals, *(f"the option {name}" for name in sorted(options)))
+    def _is_no_larger(self, run: FailingRun, other: FailingRun) -> bool:
+        return not self.profile.policy.compares_size or run.size <= other.size
+
+    def _fits_into(self, run: FailingRun, other: FailingRun) -> bool:
+        """Return whether `run` is no larger in any way. Fewer faults can mean more operations."""
+        if not self.profile.policy.compares_size:
+            return True
+        return other.can_shrink_to(run.fault_count, run.op_count)
+
+    def _find_failure(self, plan: Plan) -> FailingRun | None:
+        """Run a candidate with its own seed and then with others, and return the first failure."""
+        max_seeds = self.profile.policy.seeds[1]
+        for attempt in range(1, self._seed_count + 1):
+            if attempt > 1:
+                if not self.may_continue():
+                    break
+                plan = replace(plan, seed=plan.seed + self.rng.randrange(1, 1000))
+            run = self.run_once(plan) if self._passes_screening(plan) else None
+            if run and self._fits_into(run, self._largest):
+                if attempt == self._seed_count:
+                    self._seed_count = min(max_seeds, self._seed_count + 1)
+                return run
+        return None
+
+    def _passes_screening(self, plan: Plan) -> bool:
+        """Return whether a candidate deserves a full run.
+
+        It needs one even if it fails here, because its final reads may have started too early.
+        """
+        failure_time = self.current.failure_time
+        is_early = failure_time is not None and failure_time <= self.current.plan.time_limit
+        if not (is_early and self.profile.policy.screens_without_recovery):
+            return True
+        options = {**plan.driver_options, "cooldown": 0}
+        return bool(self.run_once(replace(plan, recovery_time=0, driver_options=options)))
+
+    def _fails_again(self, plan: Plan) -> bool:
+        """Return whether a plan that has just failed does so often enough to be kept."""
+        if not self._repeat_count:
+            return True
+        if self.best is self.original:
+            attempts = range(FIRST_REDUCTION_ATTEMPTS)
+            return any(not self._has_time_to_repeat() or self.run_once(plan) for _ in attempts)
+        for _ in range(self._repeat_count):
+            if not self._has_time_to_repeat():
+                self.missed_goals.add(self._stage.goal)
+                return False
+            if self.run_once(plan) is None:
+                self._repeat_count = min(self.profile.policy.repeats[1], self._repeat_count + 1)
+                return False
+        return True
+
+    def _has_time_to_repeat(self) -> bool:
+        """Allow a stage to overrun for a failing candidate, if it can then still be confirmed."""
+        return self._budget_used() + 2 * (self._run_cost or 0) < 1

@@ -12,7 +12,7 @@ from weaklink.harness.search.random_plans.features import SPELLINGS, list_spelli
 from weaklink.harness.search.shrink.deletion import ProbabilisticDeletion, normalize_weights
 from weaklink.harness.search.shrink.failing_run import FailingRun
 
-COUNTEREXAMPLE_WEIGHT = 5
+COUNTEREXAMPLE_WEIGHT = 5  # The same as for the keys of the counterexample among operations.
 
 
 class SpellingDeletion(ProbabilisticDeletion):

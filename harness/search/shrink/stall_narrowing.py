@@ -16,11 +16,13 @@ from weaklink.harness.search.shrink.plan_times import floor_to_ms, get_fault_end
 from weaklink.nemesis.catalog import STALL
 from weaklink.nemesis.targets import NodeSetTarget, dump_targets, list_names, name_nodes
 
-MIN_STALL_PERIOD = 50 * MS
+MIN_STALL_PERIOD = 50 * MS  # Another schedule would mostly miss a shorter one.
 
 
 def narrow_stalls(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     """Propose the run's plan with one stall fault narrowed. Each miss selects the next variant."""
+    if not run.stalled_nodes:
+        return None
     faults = extract_applied_faults(run.plan, run.history)
     variants = []
     for index, fault in enumerate(faults):

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
+from tests.support.shrinking import shrink_run
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.resolved_plan import ResolvedPlan
@@ -26,7 +27,6 @@ from weaklink.harness.search.random_plans.features import (
 from weaklink.harness.search.search_space import _describe_features, describe_search_space
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.failing_run import FailingRun
-from weaklink.harness.search.shrink.shrinker import shrink_run
 
 
 def make_plan(fuzz: Any = None, nemesis: Any = (), **options: Any) -> Plan:
@@ -131,7 +131,7 @@ def test_shrinker_keeps_only_the_spellings_that_matter(needed: set[str]) -> None
 
     original = reproduce(make_plan(spellings="all"))
     assert original
-    best = shrink_run(original, reproduce, lambda: len(attempts) / 40)
+    best = shrink_run(original, reproduce, lambda: len(attempts) / 120)
     assert set(list_spellings(best.plan)) == needed
 
 

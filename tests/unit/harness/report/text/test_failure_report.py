@@ -38,7 +38,7 @@ from weaklink.harness.report.text.failure_report import (
 )
 from weaklink.harness.results.checked_run import CheckedRun
 from weaklink.harness.results.outcomes import compare_with_expected
-from weaklink.harness.search.shrink.shrinker import describe_removals
+from weaklink.harness.search.shrink.summary import describe_removals
 
 PLAN = Plan(
     "stale",

@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
+from tests.support.shrinking import shrink_run
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.machine.doctor import host_probes
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.random_plans.strict_directories import add_strict_directories
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
-from weaklink.harness.search.shrink.shrinker import shrink_run
 
 POWER_FAILURE = {
     "system": {"name": "redis", "fsync": "always"},
@@ -71,5 +71,5 @@ def test_shrinker_soon_drops_strict_directories_unless_they_are_needed(is_needed
         return make_failing_run(candidate, history, None, None)
 
     original = make_failing_run(plan, history, None, None)
-    shrunk = shrink_run(original, reproduce, lambda: len(attempts) / 5)
+    shrunk = shrink_run(original, reproduce, lambda: len(attempts) / 10)
     assert ("strict_directories" in shrunk.plan.driver_options) == is_needed

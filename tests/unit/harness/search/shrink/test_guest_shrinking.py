@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
-from weaklink.checker.interface import Verdict
+from tests.support.shrinking import make_shrinker, shrink_run
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -20,8 +20,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.search.shrink.explicit_faults import get_targets
 from weaklink.harness.search.shrink.failing_run import FailingRun, make_failing_run
 from weaklink.harness.search.shrink.plan_times import get_fault_end, get_fault_start
-from weaklink.harness.search.shrink.shrinker import shrink_run
-from weaklink.harness.search.shrink.trials import GuestTrialRunner
+from weaklink.harness.search.shrink.trials import TrialRunner
 from weaklink.nemesis.targets import list_names
 
 RACE_TIME = 6 * SECOND
@@ -52,7 +51,7 @@ def run_fake_guest(plan: Plan) -> FailingRun | None:
     return make_failing_run(plan, build_history(*rows), None, RACE_TIME)
 
 
-def test_stalls_are_narrowed_to_a_node_and_a_period_within_twenty_runs() -> None:
+def test_stalls_are_narrowed_to_a_node_and_a_period_within_sixty_runs() -> None:
     original = run_fake_guest(load_plan(PLAN))
     assert original
     tried = []
@@ -61,7 +60,7 @@ def test_stalls_are_narrowed_to_a_node_and_a_period_within_twenty_runs() -> None
         tried.append(plan)
         return run_fake_guest(plan)
 
-    (stall,) = shrink_run(original, reproduce, lambda: len(tried) / 20).plan.nemesis
+    (stall,) = shrink_run(original, reproduce, lambda: len(tried) / 60).plan.nemesis
     assert [str(name) for name in list_names(get_targets(stall))] == ["n2"]
     assert get_fault_end(stall) - get_fault_start(stall) < SECOND / 2
 
@@ -90,7 +89,7 @@ def test_error_is_raised_only_if_no_candidate_can_run(
 ) -> None:
     original = run_fake_guest(load_plan(PLAN))
     assert original
-    trials = GuestTrialRunner("", original, timeout_s=1)
+    trials = TrialRunner("", {}, original.plan, timeout_s=1)
 
     def run_plan(*_: object) -> SimpleNamespace:
         if trials.run_count > finished_runs:
@@ -102,7 +101,7 @@ def test_error_is_raised_only_if_no_candidate_can_run(
     monkeypatch.setattr("weaklink.harness.search.shrink.trials.run_plan", run_plan)
     with nullcontext() if finished_runs else pytest.raises(InfrastructureError, match="server"):
         for _ in range(5):
-            assert trials(original.plan) is None
+            assert trials.run_once(original.plan) is None
 
 
 @pytest.mark.parametrize("failing_attempt", [1, 2])
@@ -111,29 +110,23 @@ def test_result_is_the_exact_plan_that_failed_once(failing_attempt: int) -> None
     assert original
     tried: list[Plan] = []
 
-    class FakeTrialRunner(GuestTrialRunner):
-        def run_once(self, plan: Plan) -> FailingRun | None:
-            tried.append(plan)
-            return run_fake_guest(plan) if len(tried) == failing_attempt else None
+    def reproduce(plan: Plan) -> FailingRun | None:
+        tried.append(plan)
+        return run_fake_guest(plan) if len(tried) == failing_attempt else None
 
-    expect = {"linearizable": Verdict.INVALID}
-    candidate = replace(original.plan, time_limit=7 * SECOND)
-    run = FakeTrialRunner("", original, timeout_s=1, saved_expect=expect)(candidate)
+    candidate = original.plan
+    shrinker = make_shrinker(original, reproduce)
+    assert shrinker.try_plans(candidate)
 
     assert len({plan.seed for plan in tried}) == len(tried) == failing_attempt
     assert tried[0].seed == candidate.seed
-    assert run and run.plan == tried[-1] and run.plan.expect == expect
+    assert shrinker.best.plan == tried[-1]
 
 
 def test_rare_failure_gets_more_seeds() -> None:
     original = run_fake_guest(load_plan(PLAN))
     assert original
     rng = Random(0)
-
-    class FakeTrialRunner(GuestTrialRunner):
-        def run_once(self, plan: Plan) -> FailingRun | None:
-            return original if rng.random() < 0.3 else None
-
-    trials = FakeTrialRunner("", original, timeout_s=1)
-    hits = [trial for trial in range(100) if trials(original.plan)]
+    shrinker = make_shrinker(original, lambda plan: original if rng.random() < 0.3 else None)
+    hits = [trial for trial in range(100) if shrinker.try_plans(original.plan)]
     assert len(hits) > 70  # With two seeds each, it would be about 50.

@@ -11,11 +11,15 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
+from tests.support.shrinking import make_shrinker
+from weaklink.checker.interface import Verdict
+from weaklink.checker.proof.symptoms import LOST_WRITES
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, WATCH, Op
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.results.episode_table import Disturbance, EpisodeFinding
 from weaklink.harness.search.shrink.failing_run import FailingRun
 from weaklink.harness.search.shrink.live_episodes import (
     LEAD_IN,
@@ -24,6 +28,8 @@ from weaklink.harness.search.shrink.live_episodes import (
     narrow_episodes,
 )
 from weaklink.harness.search.shrink.plan_times import get_fault_start
+from weaklink.harness.search.shrink.profiles import choose_profile
+from weaklink.harness.search.shrink.shrinker import Goal, Shrinker
 from weaklink.nemesis.recorded.episodes import (
     EPISODE_END_F,
     EPISODE_START_F,
@@ -81,7 +87,51 @@ def narrow(needed: set[str], plan: Plan, min_length: Nanos = 0) -> tuple[Plan, l
             return make_run(candidate, 1, len(candidate.nemesis))
         return None
 
-    return narrow_episodes(make_run(plan, 3, 6), reproduce, lambda: True).plan, tried
+    shrinker = make_shrinker(make_run(plan, 3, 6), reproduce)
+    narrow_episodes(shrinker)
+    return shrinker.best.plan, tried
+
+
+def blame_visit(run: FailingRun, number: int) -> FailingRun:
+    finding = EpisodeFinding(
+        LOST_WRITES, Verdict.INVALID, ("",), Disturbance.NONE, "", visit_number=number
+    )
+    return replace(run, finding=finding)
+
+
+def test_failing_visit_is_the_first_candidate() -> None:
+    pauses = {"fault": "pause", "episode": "pause", "targets": {"one_of": ["n1", "n2", "n3"]}}
+    plan = make_plan(nemesis=[{"fault": "kill", "episode": "kill", "targets": "n1"}, pauses])
+    original = replace(
+        blame_visit(make_run(plan, 1, 1), 3), history=History([]), counterexample=frozenset()
+    )
+    shrinker = make_shrinker(original, lambda candidate: FailingRun(candidate, History([]), 9))
+    narrow_episodes(shrinker)
+    (fault,) = shrinker.best.plan.nemesis
+    assert (fault.name, fault.options["targets"]) == ("pause", "n2")
+
+
+def test_only_the_crash_to_which_an_anomaly_goes_back_precedes_the_failing_visit() -> None:
+    tried: list[Plan] = []
+    plan = make_plan(workload={"name": "register", "keys": 1})
+    narrow_episodes(make_shrinker(blame_visit(make_run(plan, 3, 6), 6), tried.append))
+    assert list(map(list_names, tried[:3])) == [["kill-4"], ["pause-6"], EPISODES[2:6]]
+
+
+@pytest.mark.parametrize("fails", [True, False])
+def test_slow_candidate_leaves_time_to_confirm_it_and_is_not_taken_for_rare(fails: bool) -> None:
+    """A run takes 100 s of the three minutes."""
+    original = blame_visit(make_run(make_plan(), 6, 6), 6)
+    tried: list[Plan] = []
+
+    def reproduce(candidate: Plan) -> FailingRun | None:
+        tried.append(candidate)
+        return make_run(candidate, 1, 1) if fails else None
+
+    shrinker = Shrinker(original, choose_profile(original), reproduce, lambda: len(tried) / 1.8)
+    shrinker.run_stages()
+    assert list(map(list_names, tried)) == [["pause-6"]]
+    assert shrinker.missed_goals == {Goal.FREQUENCY if fails else Goal.SIZE}
 
 
 def test_first_crash_after_the_lost_write_is_tried_first_and_gets_time_to_run() -> None:
@@ -124,8 +174,15 @@ def test_time_limit_suffices_for_most_runs(chance: float, max_length_s: int) -> 
                 return make_run(plan, number, number)
         return None
 
-    start = make_plan(time_limit="25s")
+    def fit(run: FailingRun) -> Plan:
+        shrinker = make_shrinker(run, reproduce)
+        fit_time_limit(shrinker)
+        assert shrinker.frequent
+        return shrinker.frequent
+
+    crash = {"fault": "kill", "episode": "kill-1", "at": "20ms", "duration": "5ms"}
+    start = make_plan(time_limit="25s", nemesis=[crash])
     runs = list(filter(None, (reproduce(start) for _ in range(30))))
-    lengths_s = [fit_time_limit(run, reproduce, lambda: True).time_limit / SECOND for run in runs]
+    lengths_s = [fit(run).time_limit / SECOND for run in runs]
     assert max(lengths_s) <= max_length_s + 1
     assert sum(1 - (1 - chance) ** length_s for length_s in lengths_s) >= 0.85 * len(runs)

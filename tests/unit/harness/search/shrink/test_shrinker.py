@@ -14,7 +14,8 @@ import yaml
 from msgspec.structs import replace
 
 from bench.bugs.search import run_trial
-from weaklink.checker.interface import CheckResult, Verdict
+from tests.support.shrinking import make_shrinker, shrink_run
+from weaklink.checker.interface import CheckResult
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.build.build import load_plan
@@ -29,15 +30,14 @@ from weaklink.harness.plan.dump import dump_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.results.outcomes import failure_signatures
 from weaklink.harness.results.run_directory import load_run
-from weaklink.harness.results.signature import FailureSignature
 from weaklink.harness.run.options import Retention, RunOptions
 from weaklink.harness.run.run_plan import run_plan
 from weaklink.harness.search.random_plans.system_settings import find_thresholds
-from weaklink.harness.search.shrink import saved_run
+from weaklink.harness.search.shrink import profiles, saved_run
 from weaklink.harness.search.shrink.explicit_faults import extract_applied_faults
 from weaklink.harness.search.shrink.explicit_ops import make_ops_explicit
 from weaklink.harness.search.shrink.failing_run import FailingRun
-from weaklink.harness.search.shrink.shrinker import shrink_run
+from weaklink.harness.search.shrink.shrinker import Goal, Shrinker, Stage
 from weaklink.harness.search.shrink.trials import TrialRunner, locate_failure
 
 FAULTS = [
@@ -103,7 +103,7 @@ def start_shrinking(plan: Plan) -> tuple[FailingRun, TrialRunner]:
     result = run_plan(plan, RunOptions(on_checked=lambda *args: captured.append(args)))
     signature = failure_signatures(result.results)[0]
     first = locate_failure(plan, *captured[0], result.metrics, signature)
-    return first, TrialRunner(signature, first, timeout_s=600)
+    return first, TrialRunner(signature, plan.expect, plan, timeout_s=600)
 
 
 def run_history(plan: Plan) -> History:
@@ -142,7 +142,7 @@ def find_failing_plan(bug: str, workload: str) -> Plan:
 def test_shrinking_removes_faults_and_ops_without_a_false_positive(bug: str, workload: str) -> None:
     """The shrunk plan lists full operations for cas-register, but only times for bank."""
     first, runner = start_shrinking(find_failing_plan(bug, workload))
-    minimal = shrink_run(first, runner, lambda: runner.run_count / 80)
+    minimal = shrink_run(first, runner.run_once, lambda: runner.run_count / 145)
     assert first.fault_count > 4 and first.op_count > 100
     assert minimal.fault_count <= 1 and minimal.op_count <= 20
     plan = load_plan(yaml.safe_load(dump_plan(minimal.plan)))
@@ -187,7 +187,7 @@ def test_lowering_a_threshold_reduces_the_operations_needed() -> None:
     kill = {"fault": "kill", "targets": "all", "at": "1500ms", "duration": "50ms", "every": "700ms"}
     plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
     first, runner = start_shrinking(load_plan(plan | {"time_limit": "3s", "recovery_time": "1s"}))
-    minimal = shrink_run(first, runner, lambda: runner.run_count / 80)
+    minimal = shrink_run(first, runner.run_once, lambda: runner.run_count / 145)
     assert minimal.plan.system.options["snapshot_every"] < 60 and minimal.op_count < 40
 
 
@@ -250,7 +250,7 @@ def test_candidate_that_hangs_does_not_reproduce_the_failure(
         "weaklink.harness.search.shrink.trials.run_plan", lambda *_, **__: time.sleep(600)
     )
     plan = load_plan({"system": "toy", "workload": "register"})
-    assert TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
+    assert TrialRunner("", {}, plan, timeout_s=0.1).run_once(plan) is None
 
 
 @pytest.mark.slow
@@ -271,7 +271,7 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
         ),
     )
     assert main(["shrink", "latest", "--max-time", "1ms"]) == 0
-    assert "the plan is unchanged" in capsys.readouterr().out
+    assert "time ran out after" in capsys.readouterr().out
     (directory,) = tmp_path.glob("results/toy-split-brain/2*")
     assert (
         not (directory / "shrunk.yaml").exists() and Path("results/latest").resolve() == directory
@@ -301,7 +301,7 @@ def test_earlier_shrunk_plan_is_kept_if_a_new_one_does_not_fail_as_saved(
 def test_rate_counts_the_runs_that_used_up_the_time_to_measure_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None
 ) -> None:
-    """Each run takes a second here, and the search for a small plan ends after the first."""
+    """Each run takes a second here, and the search for a small plan has one candidate."""
     monkeypatch.chdir(tmp_path)
     assert main(["run", "toy-split-brain", "--time-limit", "6s"]) == 0
     trials: list[Plan] = []
@@ -311,12 +311,15 @@ def test_rate_counts_the_runs_that_used_up_the_time_to_measure_it(
         trials.append(plan)
         return run_once(runner, replace(plan, seed=trials[0].seed))
 
+    def change_description(shrinker: Shrinker) -> None:
+        assert shrinker.try_plans(replace(shrinker.current.plan, description="new"))
+
     monkeypatch.setattr(TrialRunner, "run_once", fail_always)
     monkeypatch.setattr(saved_run, "_start_stopwatch", lambda *_: lambda: len(trials))
     monkeypatch.setattr(
-        saved_run, "shrink_run", lambda run, trial, _: trial(replace(run.plan, description="new"))
+        profiles, "_list_timer_stages", lambda *_, **__: [Stage(change_description, 1)]
     )
-    result = saved_run.shrink_saved_run(Path("results/latest").resolve(), 6 * SECOND, tmp_path)
+    result = saved_run.shrink_saved_run(Path("results/latest").resolve(), 8 * SECOND, tmp_path)
     assert isinstance(result, saved_run.ShrinkResult)
     with_other_seeds = [plan for plan in trials if plan.seed != trials[0].seed]
     assert result.rate.failed == result.rate.runs == len(with_other_seeds) > 1
@@ -353,11 +356,49 @@ def test_simulated_shrinking_counts_cpu_time_unless_the_machine_is_far_too_slow(
     assert saved_run._start_stopwatch(driver, max_slowdown=10)() == expected_s
 
 
-def test_trial_must_fail_with_the_recovery_phase_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_trial_must_fail_with_the_recovery_phase_too() -> None:
     """Without that phase, the final reads start earlier, and may break an invariant only then."""
     plan = load_plan({"system": "toy", "workload": "register"})
     failure = FailingRun(plan, History([]), 0, failure_time=1)
-    signature = FailureSignature("invariants", Verdict.INVALID, "warm-up")
-    trials = TrialRunner(signature, failure, timeout_s=600)
-    monkeypatch.setattr(trials, "run_once", lambda tried: None if tried == plan else failure)
-    assert trials(plan) is None
+    assert not make_shrinker(failure, lambda tried: None if tried == plan else failure).try_plans(
+        plan
+    )
+    assert make_shrinker(failure, lambda tried: failure).try_plans(plan)
+
+
+def run_stages(*stages: tuple[float, int, Goal]) -> tuple[list[int], set[Goal]]:
+    """Run stages with these shares and numbers of candidates, in the time for 100 runs.
+
+    Return the number of runs of each, and the goals that they missed.
+    """
+    plan = load_plan({"system": "toy", "workload": "register"})
+    original = FailingRun(plan, History([]), 0)
+    seeds: list[int] = []
+
+    def make_stage(seed: int, share: float, candidates: int, goal: Goal) -> Stage:
+        plans = [replace(plan, seed=seed)] * candidates
+        return Stage(lambda shrinker: shrinker.try_plans(*plans), share, goal=goal)
+
+    profile = replace(
+        profiles.choose_profile(original),
+        stages=[make_stage(seed, *stage) for seed, stage in enumerate(stages)],
+    )
+    shrinker = Shrinker(
+        original, profile, lambda plan: seeds.append(plan.seed), lambda: len(seeds) / 100
+    )
+    shrinker.run_stages()
+    return [seeds.count(seed) for seed in range(len(stages))], shrinker.missed_goals
+
+
+def test_slow_stage_leaves_each_later_one_its_share_of_the_remaining_time() -> None:
+    counts, missed = run_stages((0.6, 500, Goal.HEAD_START), (0.25, 500, Goal.SIZE))
+    assert (counts, missed) == ([60, 10], {Goal.SIZE})
+
+
+def test_time_that_a_stage_does_not_need_goes_to_the_later_ones() -> None:
+    counts, missed = run_stages((0.6, 20, Goal.SIZE), (0.5, 500, Goal.FREQUENCY))
+    assert (counts, missed) == ([20, 40], {Goal.FREQUENCY})
+
+
+def test_time_has_not_run_out_if_the_last_stage_finishes() -> None:
+    assert run_stages((0.1, 500, Goal.HEAD_START), (0.5, 5, Goal.SIZE)) == ([10, 5], set())
