@@ -30,7 +30,8 @@ class ServiceObserver:
     """Follows a run's events, to tell whether the system has served since a certain moment.
 
     Only updates count, because a node may answer reads alone. A rejection counts as well, such as
-    that of a lock which is held. This sets the pace of an episode, and never gives a verdict.
+    that of a lock which is held. This sets the pace of an episode. A wait for a failover that ends
+    without service is also recorded, as `FailoverOutcome.UNSERVED`, and a checker reports that.
 
     Attributes:
         fault_reports: The latest report of each package.

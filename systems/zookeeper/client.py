@@ -14,6 +14,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.clients.read_ops import READ_OPS
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, observation, ok
 from weaklink.harness.interfaces.state_machine import (
@@ -63,7 +64,6 @@ IDLE = "idle"
 CONNECTING = "joining"
 CONNECTED = "attached"
 ZkRequestBody = ZkWrite | ZkQuery | Sync
-READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
 QUERY_TYPES: dict[str, type[ZkQuery]] = {
     "exists": Exists,
     "getData": GetData,
@@ -633,7 +633,7 @@ class ZkSessionClient:
         sequence number, or 0 if it was never sent.
         """
         op = self._pending_ops[token].op
-        if op.f in READ_OPERATIONS:
+        if op.f in READ_OPS:
             completion = fail(op, error_code)
         elif seq:
             completion = info(op, error_code, session=link.session, seq=seq, node=link.server)
@@ -670,7 +670,7 @@ class ZkSessionClient:
             link = pending.link
             session = link.session
             seq = link.cancel(token)
-            if pending.op.f in READ_OPERATIONS:
+            if pending.op.f in READ_OPS:
                 self._complete(token, fail(pending.op, "timeout"))
             elif not seq:
                 self._complete(

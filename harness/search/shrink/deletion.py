@@ -13,6 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, serialize_duration
+from weaklink.harness.clients.read_ops import READ_OPS
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.search.shrink.explicit_ops import find_counterexample_ops
 from weaklink.harness.search.shrink.failing_run import FailingRun, get_failure_time
@@ -23,7 +24,6 @@ from weaklink.harness.search.shrink.plan_times import (
 )
 from weaklink.nemesis.catalog import FaultScope, Tolerance, get_fault_type
 
-READ_OPS = ("read", "exists", "getData", "getChildren")
 MAX_MERGED_DURATION = 3 * SECOND  # See `merge_faults`.
 
 

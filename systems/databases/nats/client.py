@@ -30,6 +30,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.clients.outcome import DefiniteFailureError
+from weaklink.harness.clients.read_ops import READ_OPS
 from weaklink.harness.clients.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, ok
 from weaklink.harness.history.values import values_equal
@@ -56,7 +57,6 @@ from weaklink.systems.databases.nats.requests import (
 from weaklink.systems.databases.nats.spellings import EXPECTED_SEQUENCE, Headers
 from weaklink.systems.databases.spellings import OperationSpellings, SpellingChooser
 
-READ_OPERATIONS = frozenset({"read", "elements"})
 RETRIED_OPERATIONS = frozenset({"add", "enqueue"})
 MAX_CONDITIONAL_ATTEMPTS = 10
 NOTHING_TO_DELIVER = ("404", "408")  # The statuses of a pull request.
@@ -133,7 +133,7 @@ class NatsClient:
             # A server sends "no responders" only if the subject has no subscriber.
             return fail(op, ["unavailable", format_client_error(error)])
         except (Error, OSError) as error:
-            complete = fail if op.f in READ_OPERATIONS else info
+            complete = fail if op.f in READ_OPS else info
             return complete(op, ["unavailable", format_client_error(error)])
 
     async def _publish_unique(self, subject: str, stream: StreamRequests) -> None:
