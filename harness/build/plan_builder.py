@@ -53,6 +53,9 @@ from weaklink.nemesis.validation.targets import TargetScope
 from weaklink.systems import get_system_traits
 from weaklink.workloads.validation import check_workload
 
+# More errors than this are of no use, and each suggestion of a spelling takes milliseconds.
+MAX_INVALID_FAULTS = 100
+
 
 class CheckablePlan(Struct, frozen=True):
     """A plan with the components that are needed to check a history.
@@ -266,6 +269,7 @@ class PlanBuilder:
             return  # The names of its services are unknown, so every target would seem wrong.
         scope = TargetScope(services, all_node_ids(system) if system else ())
         packages = {}
+        invalid_count = 0
         for index, (fault, name) in enumerate(
             zip(plan.nemesis, list_package_names(plan), strict=True)
         ):
@@ -274,6 +278,11 @@ class PlanBuilder:
             build = partial(components.build_fault, plan, fault, index, name, scope)
             package = try_build(self._errors, ("nemesis", index), build)
             if package is None:
+                invalid_count += 1
+                if invalid_count == MAX_INVALID_FAULTS and index + 1 < len(plan.nemesis):
+                    message = f"not checked, like all later entries, after {invalid_count} errors"
+                    self._errors.append(OptionError(("nemesis", index + 1), message))
+                    return
                 continue
             self._faults.append(package)
             packages[index] = package

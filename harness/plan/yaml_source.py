@@ -87,9 +87,9 @@ class PlanNode(Struct):
         """Return the entry with this key or index, if there is one."""
         if isinstance(self.value, dict):
             return self.value.get(str(key))
-        return next(
-            (node for child_key, node in self.children() if str(child_key) == str(key)), None
-        )
+        if isinstance(self.value, list) and re.fullmatch(r"0|[1-9][0-9]{0,8}", str(key)):
+            return self.value[int(key)] if int(key) < len(self.value) else None
+        return None
 
     def record_paths(self, path: OptionPath = ()) -> None:
         """Store in this node and its descendants the key path at which the user wrote each one.
@@ -100,12 +100,21 @@ class PlanNode(Struct):
         for key, node in self.children():
             node.record_paths((*path, key))
 
-    def locate_issue(self, path: OptionPath, message: str, code: OptionCode) -> ValidationIssue:
+    def locate_issue(
+        self,
+        path: OptionPath,
+        message: str,
+        code: OptionCode,
+        variables: Mapping[tuple[str, str], str] | None = None,
+    ) -> ValidationIssue:
         """Build a validation issue with the file and line of the plan value at `path`.
 
         The issue shows the path that the user wrote. Values of environment variables in `message`
-        are replaced with `${NAME}`.
+        are replaced with `${NAME}`. A caller with many issues passes `collect_variables` as
+        `variables`, which saves walking the plan for each.
         """
+        if variables is None:
+            variables = self.collect_variables()
         node = self
         written_path = path
         for depth, key in enumerate(path, 1):
@@ -121,7 +130,7 @@ class PlanNode(Struct):
         # A message may also quote other values. Short ones are replaced only in their own field.
         others = {
             (field, value): text
-            for (field, value), text in self.collect_variables().items()
+            for (field, value), text in variables.items()
             if len(value) >= MIN_SECRET_LENGTH
         }
         message = unexpand_variables(message, node.collect_variables() | others)

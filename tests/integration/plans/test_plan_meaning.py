@@ -19,6 +19,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError, PlanWarning
 from weaklink.harness.build.build import load_plan
 from weaklink.harness.build.describe.plan_description import describe_plan
+from weaklink.harness.build.plan_builder import MAX_INVALID_FAULTS
 from weaklink.harness.check.recheck import recheck_run
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
@@ -366,6 +367,15 @@ def list_error_paths(fault: str = "", **keys: Any) -> list[str]:
     with pytest.raises(PlanError) as raised:
         make_plan(fault, **keys)
     return [issue.path for issue in raised.value.issues]
+
+
+@pytest.mark.parametrize("count", [MAX_INVALID_FAULTS, 20 * MAX_INVALID_FAULTS])
+def test_checking_stops_after_many_invalid_faults(count: int) -> None:
+    with pytest.raises(PlanError) as refusal:
+        load_plan({"system": "toy", "workload": "register", "nemesis": ["partiton"] * count})
+    messages = [issue.message for issue in refusal.value.issues]
+    assert sum("partiton" in message for message in messages) == MAX_INVALID_FAULTS
+    assert len(messages) == min(count, MAX_INVALID_FAULTS + 1)
 
 
 @pytest.mark.parametrize("rate", [0, 0.0, -1])
