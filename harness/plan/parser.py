@@ -42,7 +42,7 @@ from weaklink.harness.plan.schema import (
     derive_name,
     is_episodic,
 )
-from weaklink.harness.plan.secret_refusals import check_secrets
+from weaklink.harness.plan.secret_refusals import check_secrets, check_url_passwords
 from weaklink.harness.plan.secret_variables import collect_file_variables, record_variables
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.template_fields import protect_variables
@@ -278,6 +278,7 @@ class PlanDraft:
         issues = self._issues + _locate_errors(tree, errors, self._issues)
         if plan and not isinstance(self._environ, UnexpandedEnviron):
             issues += check_secrets(plan, tree)
+            issues += check_url_passwords(plan, tree)
 
         if plan and self._source_cell:
             plan = replace(plan, source_cell=self._source_cell)
@@ -342,7 +343,10 @@ def _locate_errors(
 
     An error is omitted if an `earlier` issue concerns the same key or one of its parents.
     """
-    located = [tree.locate_issue(error.path, error.message, error.code) for error in errors]
+    variables = tree.collect_variables() if errors else {}
+    located = [
+        tree.locate_issue(error.path, error.message, error.code, variables) for error in errors
+    ]
     return [
         issue
         for issue in located

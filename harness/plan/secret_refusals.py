@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
 from weaklink.harness.base.errors import ValidationIssue
 from weaklink.harness.base.manual import locate_page
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
 from weaklink.harness.base.secret_values import (
     MIN_SECRET_LENGTH,
+    URL_PASSWORD,
     find_passwords,
     is_redactable,
     is_secret,
@@ -16,6 +19,8 @@ from weaklink.harness.base.secret_values import (
 )
 from weaklink.harness.plan.dump import dump_plan, stable_field_path
 from weaklink.harness.plan.env_files import find_file_secrets
+from weaklink.harness.plan.kind import STANDARD_KIND
+from weaklink.harness.plan.migration import find_saved_format
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.yaml_source import PlanNode, find_variable_names
 
@@ -23,6 +28,33 @@ _UNEXPANDED_KEYS = ("title", "description")
 _TOO_ORDINARY = (
     f"is a number or has fewer than {MIN_SECRET_LENGTH} characters, so it also occurs by chance"
 )
+_URL_WITH_PASSWORD = re.compile(rf"{URL_PASSWORD.pattern}(?P<server>[^/?\s]*)")
+_CONTAINER = re.compile(r"(?!localhost\b)[A-Za-z][\w-]*(:\d+)?")
+_URL_PASSWORD_MESSAGE = (
+    "this URL has the password of a server outside the test, which would be saved with the run. "
+    "Put the URL or its password in an environment variable, and write ${NAME} here"
+)
+
+
+def check_url_passwords(plan: Plan, tree: PlanNode) -> Iterator[ValidationIssue]:
+    """Yield an issue for each URL with the literal password of a server that the test does not run.
+
+    A plan that is already saved stays readable. `hosts` allows no password at all.
+    """
+    for path, node in _walk(tree):
+        text = node.source_text or node.value
+        if not isinstance(text, str) or path[:1] == ("hosts",):
+            continue
+        is_exposed = any(_exposes_password(plan, url) for url in _URL_WITH_PASSWORD.finditer(text))
+        if is_exposed and not find_saved_format(Path(node.location.source)):
+            yield tree.locate_issue(path, _URL_PASSWORD_MESSAGE, OptionCode.INVALID_VALUE)
+
+
+def _exposes_password(plan: Plan, url: re.Match[str]) -> bool:
+    """Return whether a URL has neither a variable as its password, nor a node as its server."""
+    if "{" in url["password"] or re.search(r"(?<!\$)\{", url["server"]):
+        return False
+    return plan.kind == STANDARD_KIND or not _CONTAINER.fullmatch(url["server"])
 
 
 def check_secrets(plan: Plan, tree: PlanNode) -> Iterator[ValidationIssue]:
@@ -65,14 +97,17 @@ def check_secrets(plan: Plan, tree: PlanNode) -> Iterator[ValidationIssue]:
             yield ValidationIssue(location, "", message, OptionCode.INVALID_VALUE)
 
 
-def _find_uses(
-    node: PlanNode, name: str, path: OptionPath = ()
-) -> Iterator[tuple[OptionPath, PlanNode]]:
+def _find_uses(tree: PlanNode, name: str) -> Iterator[tuple[OptionPath, PlanNode]]:
     """Yield the values of a plan that use the variable `name`, with their paths."""
-    if name in find_variable_names([node.source_text]):
-        yield path, node
+    for path, node in _walk(tree):
+        if name in find_variable_names([node.source_text]):
+            yield path, node
+
+
+def _walk(node: PlanNode, path: OptionPath = ()) -> Iterator[tuple[OptionPath, PlanNode]]:
+    yield path, node
     for key, child in node.children():
-        yield from _find_uses(child, name, (*path, key))
+        yield from _walk(child, (*path, key))
 
 
 def _is_saved(plan: Plan, path: OptionPath, node: PlanNode) -> bool:

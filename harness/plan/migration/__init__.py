@@ -40,6 +40,7 @@ from weaklink.harness.plan.migration.versions import (
     READABLE_FORMATS,
     dump_saved_plan,
     find_format_comment,
+    find_saved_format,
     read_plan_format,
     reject_newer_format,
 )
@@ -57,6 +58,7 @@ __all__ = [
     "derive_origin",
     "dump_saved_plan",
     "find_format_comment",
+    "find_saved_format",
     "has_changed_rules",
     "is_unmarked_file",
     "migrate_accepted_failures",

@@ -48,13 +48,18 @@ def find_format_comment(plan_text: bytes) -> int | None:
 
 def read_plan_format(path: Path) -> int:
     """Return the format of a YAML file, or the current one if Weaklink did not save it."""
+    return find_saved_format(path) or FORMAT_VERSION
+
+
+def find_saved_format(path: Path) -> int | None:
+    """Return the format in which Weaklink saved a YAML file, or None if it did not save it."""
     data = read_if_regular(path, MAX_YAML_BYTES)
     text = data.decode(json.detect_encoding(data), "replace")  # An editor may have saved a copy.
     if version := find_format_comment(text.encode()):
         return version
     # In format 1, a shrunk plan and the plan of a sweep's case did not state their format.
     is_case = path.parent.parent.name == SWEEPS_DIRECTORY and path.with_name("sweep.json").exists()
-    return OLDEST_FORMAT if is_case or text.startswith(_COMMAND_COMMENT) else FORMAT_VERSION
+    return OLDEST_FORMAT if is_case or text.startswith(_COMMAND_COMMENT) else None
 
 
 def reject_newer_format(path: Path, version: int) -> None:

@@ -401,3 +401,44 @@ def test_event_is_redacted_if_its_secret_is_captured_later() -> None:
     secrets.add_captured(TOKEN)
     recorder.redact_again()
     assert [op.value for op in recorder.ops] == [["<secret-1>"]]
+
+
+def read_with_url(url: str, *overrides: str, footer: str = "") -> Plan:
+    system = f"{{command: [app], environment: {{DB: '{url}'}}}}"
+    Path("p.yaml").write_text(f"workload: register\ndriver: live\nsystem: {system}\n{footer}")
+    return read_plan(Path("p.yaml"), overrides, environ={"PASSWORD": "9Xq-value"})
+
+
+@pytest.mark.parametrize(
+    ("url", "overrides"),
+    [
+        ("postgres://me:hunter2@db.example.com/shop", ()),
+        ("postgres://me:hunter2@localhost:5432/shop", ()),
+        ("${UNSET:-redis://:hunter2@cache}", ()),
+        ("none", ("system.environment.DB=postgres://me:hunter2@db.example.com",)),
+    ],
+)
+def test_literal_password_of_another_server_is_refused(url: str, overrides: tuple[str]) -> None:
+    with pytest.raises(PlanError) as refusal:
+        read_with_url(url, *overrides)
+    (issue,) = refusal.value.issues
+    assert issue.path == "system.environment.DB"
+    assert "hunter2" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgres://me:${PASSWORD}@db.example.com/shop",
+        "postgres://me:hunter2@{address}:{client}/shop",
+        "postgres://me:hunter2@localhost:{client}/shop",
+        "postgres://me@db.example.com:5432/shop",
+    ],
+)
+def test_url_may_have_a_variable_or_the_password_of_a_node(url: str) -> None:
+    assert "9Xq-value" not in dump_plan(read_with_url(url))
+
+
+def test_saved_plan_with_a_literal_password_still_opens() -> None:
+    url = "postgres://me:hunter2@db.example.com/shop"
+    assert url in dump_plan(read_with_url(url, footer="# Results format: 2\n"))
