@@ -113,7 +113,9 @@ class FailedVisit(Struct):
         changes = replace(overrides, seed=None, test_count=1).to_list()
         built = load_built_plan(self.run_dir / PLAN_FILE, changes, warns=False)
         plan = plan_failing_episode(built.plan, built.system, next(iter(self.findings.values())))
-        return VisitPlan(plan, any(visit.is_final for visit in list_visits(plan, built.system)))
+        is_final = any(visit.is_final for visit in list_visits(plan, built.system))
+        # The visit failed without what the machine lacked, so that is no gap in its repetition.
+        return VisitPlan(replace(plan, unavailable_episodes={}), is_final)
 
 
 class FailedTest(Struct, frozen=True):

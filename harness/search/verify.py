@@ -333,6 +333,7 @@ class _VerifySource(CaseSource[VerifyResult]):
         self._jobs = max(1, options.executor.parallelism(self.plans))
         self._max_time_s = options.max_time / SECOND
         self._started_s = time.monotonic()
+        self._run_count = 0
         self._failure = failure
         saved_seeds = {plan.seed for plan in self.plans}
         self._seeds = (seed for seed in count(overrides.seed or 0) if seed not in saved_seeds)
@@ -386,6 +387,7 @@ class _VerifySource(CaseSource[VerifyResult]):
         )
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
+        self._run_count += 1
         if not self.is_stopped:
             if self._trial:
                 self._count_run(self._trial, result)
@@ -425,11 +427,11 @@ class _VerifySource(CaseSource[VerifyResult]):
         return None
 
     def _estimate_time_left_s(self) -> float | None:
-        """Return the time of the missing runs. Until one has passed, only a live plan tells."""
+        """Return the time of the missing runs. At first, that is known only for a live plan."""
         measured = self._measured
         original = self._original
-        if measured.passed:
-            run_s = (time.monotonic() - self._started_s) / (measured.passed + original.passed)
+        if measured.passed >= self._jobs:
+            run_s = (time.monotonic() - self._started_s) / self._run_count
         elif measured.plan.driver.is_deterministic:
             return None
         elif measured.plan is original.plan:

@@ -197,7 +197,7 @@ def _restore_test_plan(test: FailedTest, overrides: PlanOverrides) -> Plan:
             break
         part = load_built_plan(later.pop(0), changes, warns=False).plan
     nemesis = tuple(fault for name in test.episodes for fault in entries.get(name, ()))
-    return replace(plan, nemesis=nemesis, short_waits=ShortWaits())
+    return replace(plan, nemesis=nemesis, short_waits=ShortWaits(), unavailable_episodes={})
 
 
 class _Repetition(Struct):
@@ -232,7 +232,7 @@ class _Repetition(Struct):
 
     def plan_cluster(self, seed: int, visits: int) -> Plan:
         """Return the plan of a cluster, whose last visit begins shortly before its time limit."""
-        visit_s = self.times.clock_s / self.times.visits
+        visit_s = self.times.clock_s / max(1, self.times.visits)
         self.running[seed] = visits
         return self.plan.plan_cluster(seed, math.ceil((visits - 0.5) * visit_s) * SECOND)
 

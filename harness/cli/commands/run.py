@@ -161,7 +161,7 @@ def run_and_print(
             from weaklink.harness.cli.commands.verify_findings import prepare_verify
 
             prepare_verify(
-                outcome.directory, fields, repeats_visits=not (fail_fast or more_follows)
+                outcome.directory, fields, repeats_visits=not (fail_fast or more_follows or plan.cell)
             )
     finally:
         if outcome.error or not has_summary:

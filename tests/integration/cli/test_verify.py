@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -215,6 +216,28 @@ def test_original_plan_must_pass_too(build: FakeBuild, result: str, exit_code: i
 
 def test_running_out_of_time_is_no_fix(build: FakeBuild) -> None:
     assert build.verify(always("passes"), "--max-time", "0s") == EXIT_CANNOT_TELL
+
+
+def test_live_plan_that_would_take_days_does_not_start(
+    build: FakeBuild, capsys: pytest.CaptureFixture[str]
+) -> None:
+    build.shrunk.unlink()
+    plan_file = build.run_dir / "plan.yaml"
+    plan_file.write_text(plan_file.read_text().replace("driver: sim", "driver: live"))
+    results = build.run_dir / "results.json"
+    results.write_text(json.dumps(json.loads(results.read_text()) | {"duration_s": 13 * 60}))
+    assert build.verify(always("passes")) == EXIT_CANNOT_TELL
+    assert not build.runs and "about 37 days" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("run_s", "exit_code"), [(20, EXIT_OK), (200, EXIT_CANNOT_TELL)])
+def test_simulated_plan_stops_once_its_pace_shows_that_it_cannot_finish(
+    build: FakeBuild, monkeypatch: pytest.MonkeyPatch, run_s: int, exit_code: int
+) -> None:
+    clock = SimpleNamespace(monotonic=lambda: run_s * len(build.runs))
+    monkeypatch.setattr("weaklink.harness.search.verify.time", clock)
+    assert build.verify(always("passes"), "--jobs", "1") == exit_code
+    assert len(build.runs) == (ALL_RUNS if exit_code == EXIT_OK else 3)
 
 
 def test_edited_plan_loses_its_measured_rate(build: FakeBuild) -> None:

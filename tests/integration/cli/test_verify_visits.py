@@ -149,6 +149,13 @@ def test_fix_is_verified_straight_after_the_failed_test(project: Project) -> Non
     assert NEEDED_CLUSTERS <= len(repetitions) < 2 * NEEDED_CLUSTERS
 
 
+def test_episodes_that_the_machine_lacked_do_not_prevent_a_verdict(project: Project) -> None:
+    lacking = {"second": "It lacks a preparation.", "fourth": "There is no FUSE."}
+    project.fail(in_episodes(second=STALE), "--set", f"unavailable_episodes={json.dumps(lacking)}")
+    project.edit(in_episodes())
+    assert project.verify() == EXIT_OK
+
+
 def test_bug_that_became_rarer_is_not_fixed(project: Project) -> None:
     project.fail(in_episodes(second=STALE))
     project.edit(lambda *_: STALE if sum(map(len, project.clusters)) == NEEDED_VISITS else "")
