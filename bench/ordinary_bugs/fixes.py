@@ -22,10 +22,14 @@ MAX_TIMING_CHANGE = 1.25
 VERDICTS = {0: "FIXED", 1: "NOT FIXED", 125: "CANNOT TELL"}
 
 
-def measure(defect: str, project: Project, rebuilds: int) -> tuple[float | None, Counter[str]]:
+def measure(
+    defect: str, project: Project, rebuilds: int, *, is_short: bool
+) -> tuple[float | None, Counter[str]]:
     """Return the seconds from the end of the test to FIXED, if any, and the rebuilds' verdicts."""
     (case,) = (case for case in SERVER.cases if case.name.startswith(defect))
     project.build(defect)
+    if is_short:
+        project.shorten_plan(case.plan)
     failed = project.run("run", case.plan, "--seed", "1")
     test = load_failed_test(project.directory / "results" / "latest")
     if test is None:
@@ -57,13 +61,15 @@ def measure(defect: str, project: Project, rebuilds: int) -> tuple[float | None,
 @click.command(help=__doc__)
 @click.argument("defects", nargs=-1, metavar="[DEFECT]...")
 @click.option("--rebuilds", default=3, help="The number of rebuilds that keep each defect.")
+@click.option("--short", is_flag=True, help="Test with only four of the standard episodes.")
 @click.option("--results-dir", type=Path, default="results/ordinary_fixes", help="A new directory.")
-def main(defects: tuple[str, ...], rebuilds: int, results_dir: Path) -> None:
+def main(defects: tuple[str, ...], rebuilds: int, short: bool, results_dir: Path) -> None:
     """Measure the named defects, or else the usual ten, and print the totals."""
     times = []
     verdicts = Counter[str]()
     for defect in defects or DEFECTS:
-        time_s, rebuilt = measure(defect, Project(results_dir.absolute() / defect), rebuilds)
+        project = Project(results_dir.absolute() / defect)
+        time_s, rebuilt = measure(defect, project, rebuilds, is_short=short)
         times.append(time_s or float("inf"))
         verdicts += rebuilt
     click.echo(f"\nMedian time to FIXED, with the measuring: {statistics.median(times):.0f} s")

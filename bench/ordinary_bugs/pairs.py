@@ -11,25 +11,14 @@ from pathlib import Path
 from random import Random
 
 import click
-import yaml
 
 from bench.ordinary_bugs.fixes import MAX_TIMING_CHANGE
 from bench.ordinary_bugs.project import Project
-from weaklink.harness.build.build import load_built_plan
-from weaklink.harness.run.series import list_episode_names
 
-# `cas-register` can show these in EPISODES. Each is paired with the next two, in a ring.
+# `cas-register` can show these in the short test. Each is paired with the next two, in a ring.
 DEFECTS = ("d01", "d07", "d09", "d10", "d18")
-EPISODES = ("one-client", "no-faults", "isolate", "power-failure")
 PLAN = "plans/cas-register.yaml"
 COLORS = {0: "green", 1: "red"}
-
-
-def shorten_plan(path: Path) -> None:
-    """Exclude all standard episodes but EPISODES from a plan."""
-    names = list_episode_names(load_built_plan(path, []).plan)
-    excluded = {name: "It takes too long." for name in names if name not in EPISODES}
-    path.write_text(path.read_text() + yaml.safe_dump({"excluded_episodes": excluded}))
 
 
 def run_night(project: Project, modes: str, night: int, tests: int = 1) -> str:
@@ -45,7 +34,7 @@ def run_night(project: Project, modes: str, night: int, tests: int = 1) -> str:
 def measure(first: str, project: Project, tests: int, nights: int) -> tuple[list[str], list[str]]:
     """Return the colors of the nights with only `first`, and of those with a second defect."""
     project.build(first)
-    shorten_plan(project.directory / PLAN)
+    project.shorten_plan(PLAN)
     run_night(project, first, 0, tests)
     project.run("accept", PLAN, "--reason", first, session="0")
     alone = [run_night(project, first, night) for night in range(1, nights + 1)]

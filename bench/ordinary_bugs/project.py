@@ -7,12 +7,17 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import yaml
+
 from bench.ordinary_bugs.running import WEAKLINK
 from bench.ordinary_bugs.servers import Edit, load_server
 from bench.performance.process_tree import ProcessTreeUsage, measure_command
+from weaklink.harness.build.build import load_built_plan
+from weaklink.harness.run.series import list_episode_names
 
 SERVER = load_server("gostore")
 TIMEOUT_S = 2400  # Longer than the default of `weaklink verify`.
+SHORT_EPISODES = ("one-client", "no-faults", "isolate", "power-failure")
 _TIMERS_MS = {"heartbeatInterval   =": 100, "electionTimeout     =": 400}
 
 
@@ -37,6 +42,13 @@ class Project:
         for name, source in sources.items():
             (self.directory / name).write_text(source)
         subprocess.run(SERVER.build, cwd=self.directory, check=True)
+
+    def shorten_plan(self, name: str) -> None:
+        """Exclude all standard episodes but SHORT_EPISODES from a plan. Build the server first."""
+        path = self.directory / name
+        episodes = list_episode_names(load_built_plan(path, []).plan)
+        excluded = {each: "It takes too long." for each in episodes if each not in SHORT_EPISODES}
+        path.write_text(path.read_text() + yaml.safe_dump({"excluded_episodes": excluded}))
 
     def run(self, *arguments: str, session: str = "") -> ProcessTreeUsage:
         """Run a command of Weaklink. Searches with the same `session` are one night."""

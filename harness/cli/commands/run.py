@@ -160,9 +160,8 @@ def run_and_print(
         if outcome.episode_table.findings and outcome.directory and not outcome.error:
             from weaklink.harness.cli.commands.verify_findings import prepare_verify
 
-            prepare_verify(
-                outcome.directory, fields, repeats_visits=not (fail_fast or more_follows or plan.cell)
-            )
+            is_hurried = fail_fast or more_follows or plan.cell
+            prepare_verify(outcome.directory, fields, repeats_visits=not is_hurried)
     finally:
         if outcome.error or not has_summary:
             _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
