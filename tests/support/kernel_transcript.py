@@ -14,14 +14,18 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.decide.monitors import register
 from weaklink.checker.linearizability.decide.search.common import run_to_completion
 from weaklink.checker.linearizability.decide.search.native.depth_first import (
-    MAX_OPEN_OPS,
     NativeDepthFirstSearch,
+    has_enough_slots,
 )
 from weaklink.checker.linearizability.decide.search.native.frontier import (
     UNLIMITED,
     NativeFrontierSearch,
 )
-from weaklink.checker.linearizability.decide.search.native.frontier_kernel import MERGE, TRUNCATE
+from weaklink.checker.linearizability.decide.search.native.frontier_kernel import (
+    MERGE,
+    REUSE,
+    TRUNCATE,
+)
 from weaklink.checker.linearizability.decide.search.native.tables import (
     SearchTables,
     tabulate_steps,
@@ -81,11 +85,13 @@ def _check_keys(model: Model, history: History) -> Iterator[Any]:
 
 
 def _search(tables: SearchTables) -> Iterator[Any]:
-    if tables.bits <= MAX_OPEN_OPS:
+    if has_enough_slots(tables):
         depth_first = NativeDepthFirstSearch(tables)
         yield "depth-first", depth_first.run_slice(), depth_first.step, depth_first.explored
     search = NativeFrontierSearch(tables)
-    for start, max_rows, mode in ((0, 2, TRUNCATE), (search.step_count // 2, 1, MERGE)):
+    search.limit_surplus(1)
+    middle = search.step_count // 2
+    for start, max_rows, mode in ((0, 2, TRUNCATE), (middle, 1, MERGE), (middle, 4, REUSE)):
         search.restore(search.window_start(start))
         status = search.run_slice(WORK_LIMIT, search.step_count, max_rows, mode, UNLIMITED, 4)
         frontiers = [

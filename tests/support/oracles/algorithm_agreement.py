@@ -160,8 +160,12 @@ def _run_searches(
             ("scan", scan_steps),
             ("steps", TabulatedSteps(states, as_op_table(ops)) if states else scan_steps),
         ):
-            for suffix, bits in (("", native_depth_first.MAX_OPEN_OPS), (", without a dive", 0)):
-                with mock.patch.object(native_depth_first, "MAX_OPEN_OPS", bits):
+            for suffix, setting, limit in (
+                ("", "MAX_OPEN_OPS", native_depth_first.MAX_OPEN_OPS),
+                (", without a dive", "MAX_OPEN_OPS", 0),
+                (", with a pool", "MAX_UNPOOLED_OPS", 0),
+            ):
+                with mock.patch.object(native_depth_first, setting, limit):
                     verdict = run_compiled_search(model, steps)
                 verdicts[f"frontier-native, by {source}{suffix}"] = verdict
     if thorough and (is_small or model.name not in SLOW_MODELS):

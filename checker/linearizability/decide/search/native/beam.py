@@ -7,7 +7,8 @@ linearizable. If it dies out, that proves nothing, so it backtracks and retries 
 The dead end may be a real violation, so *windows* are tried too. A window starts shortly before the
 dead end with every possible configuration, and merges configurations when there are too many. If
 none survives the window, the whole history is not linearizable. Windows are also tried on
-abstractions of the model, which have fewer configurations.
+abstractions of the model, which have fewer configurations. If a key has many indeterminate
+operations, the first window lets each take effect any number of times.
 
 Beams get wider, and windows longer and more precise, until one of them decides. The last resort is
 an exact frontier search from the start.
@@ -41,6 +42,7 @@ from weaklink.checker.linearizability.decide.search.native.frontier_kernel impor
     FULL,
     MAX_CHECKPOINTS_PER_RUN,
     MERGE,
+    REUSE,
     TRUNCATE,
 )
 from weaklink.checker.linearizability.decide.search.native.tables import (
@@ -78,7 +80,7 @@ def beam_search(
     that no linearization explains. That response need not be the first such one.
     """
     dfs = None
-    if steps.tables.bits <= depth_first.MAX_OPEN_OPS:
+    if depth_first.has_enough_slots(steps.tables):
         dfs = depth_first.NativeDepthFirstSearch(steps.tables)
         while (status := dfs.run_slice()) == depth_first_kernel.PAUSED:
             yield 0
@@ -106,6 +108,7 @@ class _BeamSearch:
         self._progress = progress
         self._pacer = SearchPacer(meter)
         self._search = NativeFrontierSearch(steps.tables)
+        self._has_pool = depth_first.needs_pool(steps.tables)
         self._abstractions: dict[tuple[int, int], AbstractSearch | None] = {}
         self._checkpoints = [self._search.window_start(0)]
         self._furthest_failure = -1
@@ -172,6 +175,8 @@ class _BeamSearch:
             if self._attempts < MAX_BEAM_ATTEMPTS
             else UNLIMITED
         )
+        is_rationed = self._has_pool and beam_width != UNLIMITED
+        search.limit_surplus(max(1, self._attempts) if is_rationed else 0)
 
         try:
             status = yield from search.advance(
@@ -238,6 +243,10 @@ class _BeamSearch:
         The generator returns the index of a return that no linearization explains, or -1 if it
         found no proof.
         """
+        if self._has_pool:
+            step = yield from self._refute_with_reuse(failed_step, attempts, work)
+            if step >= 0:
+                return step
         size = INITIAL_WINDOW_STEPS << (2 * (attempts - 1)) if attempts else 0
         for distinguished in range(min(attempts, 3)):  # the exact model, then abstractions
             for index, factory in enumerate(self._abstraction_factories(distinguished)):
@@ -259,6 +268,21 @@ class _BeamSearch:
                 if status == EXHAUSTED:
                     return int(steps[search.step - 1])
         return -1
+
+    def _refute_with_reuse(
+        self, failed_step: int, attempts: int, work: int
+    ) -> Generator[int, None, int]:
+        """Try a window in which each indeterminate operation may take effect many times.
+
+        The arguments and the result are those of `_refute_with_windows`.
+        """
+        search = self._search
+        size = INITIAL_WINDOW_STEPS << attempts
+        search.restore(search.window_start(max(0, failed_step - size)))
+        until = min(search.step_count, failed_step + 1)
+        budget = max(INITIAL_WINDOW_BUDGET << 4, work >> 3)
+        status = yield from search.advance(until, 4 * size, REUSE, self._pacer, budget)
+        return search.step - 1 if status == EXHAUSTED else -1
 
     def _abstraction_factories(
         self, distinguished: int

@@ -31,6 +31,13 @@ linearized as soon as the state allows (R1), so a is not an observer.
 Each omission shortens the linearization, so this process terminates. A configuration that was
 already a choice point is not explored again, because all its choices were tried then. It cannot
 still be on the stack, because every choice linearizes more operations or advances a step.
+
+An indeterminate operation stays open forever, so more than a few of them are kept in a *pool*,
+which only counts the available operations of each class (R2). With a large pool, almost any wrong
+choice can be repaired by taking from it, and that uses up operations which later results need. The
+search therefore takes none until it is stuck at a step. Each further *attempt* to pass that step
+goes back a little further, and may take one more. This is sound, because an operation is taken only
+once, and after its call. It is not complete, so a search that has met the pool never refutes.
 """
 
 from __future__ import annotations
@@ -41,32 +48,65 @@ import numpy as np
 
 from weaklink.checker.linearizability.decide.search.native.depth_first_kernel import (
     CHOICE_COLUMN_COUNT,
+    TAKEN_COLUMN,
     DepthFirstKernel,
+    OperationPool,
 )
-from weaklink.checker.linearizability.decide.search.native.frontier import FrontierCheckpoint
+from weaklink.checker.linearizability.decide.search.native.frontier import (
+    FrontierCheckpoint,
+    make_row,
+)
 from weaklink.checker.linearizability.decide.search.native.tables import (
+    MAY,
     MUST,
     SearchTables,
     open_ops_at,
 )
 from weaklink.checker.models.base import BLIND, OBSERVER
 
-MAX_STALLED_CHOICES = 2_000  # choice points without progress before the search gives up
+MAX_STALLED_CHOICES = 2_000  # choice points without progress before an attempt fails
 MAX_CHOICE_POINTS = 1 << 12  # Older choice points are forgotten.
 MAX_OPEN_OPS = 64
+# Up to this many indeterminate operations get slots, because trying all their subsets is cheap.
+MAX_UNPOOLED_OPS = 4
+# Attempts to pass one step. They bound the work that a real violation costs.
+MAX_ATTEMPTS = 6
 CHOICES_PER_SLICE = 20_000  # choice points between two yields
 CHECKPOINT_DISTANCE = 16  # steps from the last checkpoint to the furthest step
 
 
+def has_enough_slots(tables: SearchTables) -> bool:
+    """Return whether at most MAX_OPEN_OPS of a key's completed operations are open at once."""
+    return tables.bits - tables.indeterminate_count <= MAX_OPEN_OPS
+
+
+def needs_pool(tables: SearchTables) -> bool:
+    """Return whether a key has too many indeterminate operations to give each a slot."""
+    count = tables.indeterminate_count
+    return count > MAX_UNPOOLED_OPS or (count > 0 and tables.bits > MAX_OPEN_OPS)
+
+
+def _list_pooled_classes(tables: SearchTables) -> Any:
+    """Return the classes of the pool, which are none if the indeterminate operations get slots.
+
+    Updates come first, to save the blind writes, which are legal in every state.
+    """
+    if not needs_pool(tables):
+        return np.empty(0, np.int32)
+    classes = np.unique(tables.class_of[tables.must == MAY])
+    return classes[np.argsort(tables.kinds[classes] == BLIND, kind="stable")]
+
+
 class NativeDepthFirstSearch:
-    """A resumable depth-first search over a key with at most MAX_OPEN_OPS open operations."""
+    """A resumable depth-first search over a key for which `has_enough_slots` holds."""
 
     def __init__(self, tables: SearchTables) -> None:
         self._tables = tables
         # The stack never holds more choice points than there are operations.
         capacity = min(1 << len(tables.class_of).bit_length(), MAX_CHOICE_POINTS)
         self._choices = np.zeros((capacity, CHOICE_COLUMN_COUNT), np.uint64)
-        self._kernel = DepthFirstKernel(tables, self._choices)
+        self._pool = OperationPool(tables, _list_pooled_classes(tables))
+        self._kernel = DepthFirstKernel(tables, self._choices, self._pool)
 
     def run_slice(self) -> int:
         """Run the search for a bounded amount of work, and return its status.
@@ -74,7 +114,7 @@ class NativeDepthFirstSearch:
         The status is DONE (linearizable), REFUTED (not linearizable), GAVE_UP (stalled) or PAUSED
         (call again).
         """
-        return self._kernel.run(CHOICES_PER_SLICE, MAX_STALLED_CHOICES)
+        return self._kernel.run(CHOICES_PER_SLICE, MAX_STALLED_CHOICES, MAX_ATTEMPTS)
 
     @property
     def step(self) -> int:
@@ -113,28 +153,36 @@ class NativeDepthFirstSearch:
             if i >= 0 and i not in indices:
                 indices.append(i)
             distance *= 2
-        return [self._make_checkpoint(saved[firsts[i]]) for i in reversed(indices)]
+        return [self._make_checkpoint(saved[firsts[i] :]) for i in reversed(indices)]
 
-    def _make_checkpoint(self, choice: Any) -> FrontierCheckpoint:
+    def _make_checkpoint(self, choices: Any) -> FrontierCheckpoint:
         """Convert a saved branching point to a checkpoint from which a beam search can resume.
 
-        `choice` is a row of the kernel's stack.
+        `choices` has the rows of the kernel's stack, from that point to the top.
         """
-        k, state, linearized, settled = map(int, choice[:4])
+        k, state, linearized, settled = map(int, choices[0, :4])
         tables = self._tables
+        taken_later = choices[:, TAKEN_COLUMN].astype(np.int64)
+        taken_by_class = (
+            np.asarray(self._pool.taken_by_class)
+            - np.bincount(taken_later, minlength=len(tables.kinds) + 1)[1:]
+        ).tolist()
+        ops = open_ops_at(tables, k, tables.called[k - 1] if k else 0)
+        columns = tables.slot[ops], tables.class_of[ops], tables.must[ops]
         done = good = used = 0
-        for op in open_ops_at(tables, k, tables.called[k - 1] if k else 0).tolist():
-            bit = 1 << int(tables.slot[op])
-            kind = tables.kinds[tables.class_of[op]]
-            if kind == OBSERVER:
+        for slot, class_id, must in np.column_stack(columns).tolist():
+            bit = 1 << slot
+            kind = tables.kinds[class_id]
+            if must == MAY and taken_by_class[class_id]:
+                taken_by_class[class_id] -= 1
+                used |= bit
+            elif kind == OBSERVER:
                 good |= linearized & bit
             elif kind == BLIND:
                 good |= (linearized | settled) & bit
                 used |= linearized & bit
-            elif tables.must[op] == MUST:
+            elif must == MUST:
                 done |= linearized & bit
             else:
                 used |= linearized & bit
-        return FrontierCheckpoint(
-            k, np.array([[done, good, used, state, 0]], np.uint64), is_lossy=True
-        )
+        return FrontierCheckpoint(k, make_row(tables, (done, good, used), state), is_lossy=True)

@@ -15,6 +15,10 @@ Merging two rows with the same state and finished updates takes the union of the
 observers and settled writes, and the intersection of their used operations. By R5 the result
 dominates both, so no completion is lost. If a single step explores too many configurations,
 TRUNCATE abandons the rest, and MERGE coarsens them.
+
+With many indeterminate operations, most rows differ only in which of those they have used. TRUNCATE
+can therefore drop the rows that use clearly more than the others. A third mode, REUSE, is MERGE
+without marking them as used. By R5, each of its rows dominates those that it replaces.
 """
 
 from __future__ import annotations
@@ -67,6 +71,21 @@ class FrontierCheckpoint(Struct, frozen=True):
     is_window: bool = False
 
 
+def make_row(tables: SearchTables, masks: tuple[int, int, int], state: int) -> Any:
+    """Return a frontier with one configuration, from its masks `done`, `good` and `used`."""
+    width = _count_mask_words(tables)
+    words = [word for mask in masks for word in _split_mask(mask, width).tolist()]
+    return np.array([[*words, state, 0]], np.uint64)
+
+
+def _split_mask(mask: int, width: int) -> Any:
+    return np.frombuffer(mask.to_bytes(8 * width, "little"), "<u8")
+
+
+def _count_mask_words(tables: SearchTables) -> int:
+    return max(1, -(-tables.bits // 64))
+
+
 class SearchPacer:
     """Divides a search's work into slices, and tracks how much memory it may use."""
 
@@ -101,7 +120,7 @@ class NativeFrontierSearch:
         self.step_count = len(tables.returns)
         self.work = 0  # configurations explored by the last `advance`
         self._tables = tables
-        self._width = max(1, -(-tables.bits // 64))
+        self._width = _count_mask_words(tables)
         self._kernel = FrontierKernel(tables, INITIAL_CAPACITY)
         self._crossing: Any = []
         self.restore(self.window_start(0))
@@ -124,6 +143,10 @@ class NativeFrontierSearch:
         """The approximate memory that the stored partial linearizations use, in bytes."""
         capacity, row_words = self._kernel.front_rows.shape
         return int(8 * capacity * (3 * row_words + 4))  # three sets with hash tables, and a heap
+
+    def limit_surplus(self, count: int) -> None:
+        """Set the kernel's `max_surplus`, which applies in the mode TRUNCATE. 0 is no limit."""
+        self._kernel.max_surplus = count
 
     def checkpoint(self) -> FrontierCheckpoint:
         """Return a copy of the current partial linearizations, to pass to `restore` later.
@@ -165,8 +188,9 @@ class NativeFrontierSearch:
         rows = np.zeros((len(tables.next) if k else 1, 3 * self._width + 2), np.uint64)
         if k:
             rows[:, 3 * self._width] = np.arange(len(rows))
-            for slot in tables.slot[open_ops_at(tables, k, tables.called[k - 1])].tolist():
-                rows[:, self._width + (slot >> 6)] |= np.uint64(1 << (slot & 63))
+            slots = tables.slot[open_ops_at(tables, k, tables.called[k - 1])].tolist()
+            good = sum(1 << slot for slot in slots)
+            rows[:, self._width : 2 * self._width] = _split_mask(good, self._width)
         return FrontierCheckpoint(k, rows, is_lossy=k > 0, is_window=k > 0)
 
     def restore(self, checkpoint: FrontierCheckpoint) -> None:

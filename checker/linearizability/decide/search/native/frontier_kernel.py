@@ -50,6 +50,7 @@ DONE, EXHAUSTED, PAUSED, FULL = range(4)
 # How to reduce a frontier with too many rows.
 TRUNCATE = 0
 MERGE = 1
+REUSE = 2  # Like MERGE, and an indeterminate operation may take effect any number of times.
 # Limits on the checkpoints saved by one call of `advance`, and on the rows of each.
 MAX_CHECKPOINTS_PER_RUN = 32
 MAX_CHECKPOINT_ROWS = 16
@@ -295,6 +296,8 @@ class FrontierKernel:
         checkpoint_info: An array with the step, row count and lossy flag of each checkpoint.
         checkpoint_rows: An array with the rows of each checkpoint.
         front_rows: An array that starts with the `row_count` rows of the frontier.
+        max_surplus: In the mode TRUNCATE, how many more indeterminate operations a row may use
+            than the kept row with the fewest, or 0 for no limit.
     """
 
     step = cython.declare(int64, visibility="readonly")
@@ -307,6 +310,7 @@ class FrontierKernel:
     checkpoint_info: Any = cython.declare(object, visibility="readonly")
     checkpoint_rows: Any = cython.declare(object, visibility="readonly")
     front_rows: Any = cython.declare(object, visibility="readonly")
+    max_surplus = cython.declare(int64, visibility="public")
 
     # The arrays of the SearchTables.
     _class_of: Int32Array
@@ -320,6 +324,9 @@ class FrontierKernel:
     _next: Int32Matrix
 
     _width: int64  # words in each mask
+    _first_indeterminate_slot: int64  # They have the last slots.
+    _reuses: bool  # whether the mode is REUSE
+    _fewest_used: int64  # indeterminate operations in any kept row of this step
     _call_count: int64  # operations that have been opened
     _is_in_step: bool  # whether `_kept` and `_queue` hold a partly processed step
     # `_masks[kind, state]` has the open operations of that kind that are legal in that state. For
@@ -355,6 +362,8 @@ class FrontierKernel:
         self._target_states = memoryview(tables.target_states)
         width: int64 = max(1, (tables.bits + 63) // 64)
         self._width = width
+        self._first_indeterminate_slot = tables.slot[tables.must == MAY].min(initial=tables.bits)
+        self.max_surplus = 0
         self._any_state = len(self._next)
         group_count = 2 * len(self._kinds)
         self._masks = _zeros((3, self._any_state + 1, width), "Q")
@@ -428,14 +437,15 @@ class FrontierKernel:
             until: The index of the return at which to stop.
             interval: The number of returns between checkpoints, or 0 for no checkpoints.
             max_rows: The maximum number of partial linearizations kept after each return.
-            mode: Whether any excess is dropped (TRUNCATE) or merged (MERGE).
+            mode: Whether any excess is dropped (TRUNCATE) or merged (MERGE or REUSE).
 
         Returns:
             DONE on reaching `until`, PAUSED at `limit`, FULL if the kernel must `grow`, or
                 EXHAUSTED if no partial linearization is left. The failing return is then
                 `step - 1`.
         """
-        merges: bool = mode == MERGE
+        merges: bool = mode != TRUNCATE
+        self._reuses = mode == REUSE
         # Leave space for the successors of one row.
         capacity = len(self._heap) - len(self._slot_op) - 2
         self.work = 0
@@ -505,20 +515,26 @@ class FrontierKernel:
             if self._queue.state(j) != TOMBSTONE:
                 self.explored += 1
                 coarsens: bool = merges and self.explored >= max_explored
-                self._expand(j, returning_kind, returning_slot, coarsens)
+                is_rationed: bool = not merges and self._has_used_surplus(j)
+                self._expand(j, returning_kind, returning_slot, coarsens, is_rationed)
         return True
 
     @cython.cfunc
     def _expand(
-        self, j: int64, returning_kind: int64, returning_slot: int64, coarsens: bool
+        self,
+        j: int64,
+        returning_kind: int64,
+        returning_slot: int64,
+        coarsens: bool,
+        is_rationed: bool,
     ) -> None:
         """Extend row `j` of the queue by the first available operation of each group.
 
         A successor that has linearized the returning operation is kept, and any other is queued.
-        With `coarsens`, each successor is relaxed first.
+        With `coarsens`, each successor is relaxed first. With `is_rationed`, no successor uses
+        another indeterminate operation.
         """
         queue = self._queue
-        width = self._width
         class_count = len(self._kinds)
         state: int64 = queue.state(j)
         self.work += 1 + ((self._active_count[0] + self._active_count[1]) >> 3)
@@ -539,25 +555,69 @@ class FrontierKernel:
                 is_blind and slot != returning_slot and not self._is_useful(next_state, j)
             ):
                 continue
+            is_indeterminate: bool = slot >= self._first_indeterminate_slot
+            if is_indeterminate and is_rationed:
+                self.is_lossy = True
+                continue
             staged = queue.count
             queue.stage(queue, j)
-            for w in range(width):
-                queue.rows[staged, width + w] |= self._masks[OBSERVER, next_state, w]
-                if is_blind:
-                    queue.rows[staged, width + w] |= self._masks[BLIND, self._any_state, w]  # R3
-            queue.rows[staged, 3 * width] = next_state
-            mask_offset = 2 * width if is_blind or self._must[self._slot_op[slot]] != MUST else 0
-            queue.rows[staged, mask_offset + (slot >> 6)] |= bit_at(slot)
+            self._linearize(staged, slot, next_state, is_blind)
             if coarsens:
                 self._coarsen_row(staged, returning_slot)
             if slot == returning_slot or (
                 returning_kind == OBSERVER and queue.has_bit(staged, GOOD_MASK, returning_slot)
             ):
-                self._kept.stage(queue, staged)
-                visited = self._kept.insert_staged()
+                visited = self._keep(queue, staged)
             else:
                 visited = self._enqueue_staged()
             self.work += abs(visited) >> 4  # Long chains make an insertion slow.
+
+    @cython.cfunc
+    @cython.inline
+    def _linearize(self, j: int64, slot: int64, next_state: int64, is_blind: bool) -> None:
+        """Apply the operation in `slot`, which leads to `next_state`, to queued row `j`."""
+        queue = self._queue
+        width = self._width
+        for w in range(width):
+            queue.rows[j, width + w] |= self._masks[OBSERVER, next_state, w]
+            if is_blind:
+                queue.rows[j, width + w] |= self._masks[BLIND, self._any_state, w]  # R3
+        queue.rows[j, 3 * width] = next_state
+        if self._reuses and slot >= self._first_indeterminate_slot:
+            self.is_lossy = True
+            return
+        mask_offset = 2 * width if is_blind or self._must[self._slot_op[slot]] != MUST else 0
+        queue.rows[j, mask_offset + (slot >> 6)] |= bit_at(slot)
+
+    @cython.cfunc
+    @cython.inline
+    def _keep(self, source: _ConfigSet, j: int64) -> int64:
+        """Collect a row for the next frontier, and return the result of `insert_staged`."""
+        if self.max_surplus:
+            self._fewest_used = min(self._fewest_used, self._count_used_indeterminate(source, j))
+        self._kept.stage(source, j)
+        return self._kept.insert_staged()
+
+    @cython.cfunc
+    @cython.inline
+    def _has_used_surplus(self, j: int64) -> bool:
+        """Return whether queued row `j` has reached the limit that `max_surplus` sets."""
+        if self.max_surplus == 0 or self._kept.count == 0:
+            return False
+        surplus = self._count_used_indeterminate(self._queue, j) - self._fewest_used
+        return surplus >= self.max_surplus
+
+    @cython.cfunc
+    def _count_used_indeterminate(self, source: _ConfigSet, j: int64) -> int64:
+        """Return the number of indeterminate operations that row `j` of `source` has used."""
+        first_word = self._first_indeterminate_slot >> 6
+        count: int64 = 0
+        for w in range(first_word, self._width):
+            used: uint64 = source.rows[j, 2 * self._width + w]
+            if w == first_word:
+                used >>= self._first_indeterminate_slot & 63
+            count += popcount(used)
+        return count
 
     @cython.cfunc
     def _toggle_masks(self, op: int64) -> int64:
@@ -662,11 +722,11 @@ class FrontierKernel:
         self._kept.clear()
         self._queue.clear()
         self._heap_size = self.explored = 0
+        self._fewest_used = len(self._slot_op)
         for j in range(front.count):
             is_linearized: bool = front.has_bit(j, mask, slot)
             if is_linearized or front.has_bit(j, GOOD_MASK, slot):
-                self._kept.stage(front, j)
-                self._kept.insert_staged()
+                self._keep(front, j)
             if not is_linearized:
                 self._queue.stage(front, j)
                 self._enqueue_staged()

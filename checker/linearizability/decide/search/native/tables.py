@@ -64,6 +64,11 @@ class SearchTables(NamedTuple):
     next: Any
     bits: int
 
+    @property
+    def indeterminate_count(self) -> int:
+        """The number of operations that never return."""
+        return len(self.order) - len(self.returns)
+
 
 class TabulatedSteps:
     """A key's `SearchTables`, with the mapping from their steps back to the history."""

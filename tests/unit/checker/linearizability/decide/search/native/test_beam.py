@@ -27,7 +27,7 @@ from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import as_op_table, take_prefix
 
 
-@pytest.fixture(params=["beam-only", "depth-first"])
+@pytest.fixture(params=["beam-only", "depth-first", "pool"])
 def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """Set tiny search limits, with or without a depth-first phase that soon gives up."""
     limits = {
@@ -49,6 +49,8 @@ def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureR
     }
     if request.param == "beam-only":
         limits = {"MAX_OPEN_OPS": 0}
+    if request.param == "pool":
+        limits["MAX_UNPOOLED_OPS"] = 0
     for name, value in limits.items():
         monkeypatch.setattr(depth_first, name, value)
 

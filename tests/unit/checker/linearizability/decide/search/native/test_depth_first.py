@@ -6,11 +6,13 @@ import random
 
 import pytest
 
+from tests.support.common_plugin import NEEDS_COMPILED_KERNELS
 from tests.support.generators.registers import STALE_READ, Shape, generate_register_history
 from tests.support.oracles import linearizability
 from tests.support.oracles.linearizability import are_ops_linearizable
 from tests.support.seeds import Seeds
 from weaklink import MODELS, CasRegisterModel
+from weaklink.checker.linearizability.decide.portfolio import decide_bounded
 from weaklink.checker.linearizability.decide.search.native import depth_first, depth_first_kernel
 from weaklink.checker.linearizability.decide.search.native.frontier import (
     UNLIMITED,
@@ -21,7 +23,7 @@ from weaklink.checker.linearizability.decide.search.native.tables import tabulat
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import as_op_table, take_prefix
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import INVOKE, OK, Op
+from weaklink.harness.history.op import INFO, INVOKE, OK, Op
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex", "kv-append"])
@@ -29,6 +31,7 @@ def test_depth_first_search_agrees_with_brute_force(
     name: str, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
     monkeypatch.setattr(depth_first, "CHOICES_PER_SLICE", 2)
+    monkeypatch.setattr(depth_first, "MAX_UNPOOLED_OPS", depth_first.MAX_OPEN_OPS)
     base_model = MODELS[name]()
     outcomes = {depth_first_kernel.DONE: 0, depth_first_kernel.REFUTED: 0}
     for seed in seeds(100):
@@ -126,3 +129,47 @@ def test_no_checkpoint_at_step_with_discarded_choices(
         search = NativeFrontierSearch(steps.tables)
         search.restore(checkpoint)
         assert search.run_slice(1 << 40, search.step_count, UNLIMITED, TRUNCATE, 1 << 40) != DONE
+
+
+def _build_timed_out_writes(write_count: int, read_count: int) -> History:
+    """Build a history in which each read of 1 needs another one of the writes that timed out."""
+    lines = [(process, INVOKE, "write", 1) for process in range(1, write_count + 1)]
+    lines += [(process, INFO, "write", 1) for process in range(1, write_count + 1)]
+    for _ in range(read_count):
+        lines += [(0, INVOKE, "write", 0), (0, OK, "write", 0)]
+        lines += [(0, INVOKE, "read", None), (0, OK, "read", 1)]
+    return History([Op(i, i, *line) for i, line in enumerate(lines)])
+
+
+@pytest.mark.parametrize(("read_count", "is_valid"), [(100, True), (101, False)])
+def test_each_operation_of_the_pool_takes_effect_at_most_once(
+    read_count: int, is_valid: bool
+) -> None:
+    """The checkpoints must also mark what was taken, in masks of several words."""
+    model = CasRegisterModel()
+    (ops,) = encode_history(_build_timed_out_writes(100, read_count), model, "key").ops_by_key
+    steps = tabulate_steps(model, ops)
+    assert steps is not None
+    dfs = depth_first.NativeDepthFirstSearch(steps.tables)
+    assert dfs.run_slice() == (depth_first_kernel.DONE if is_valid else depth_first_kernel.GAVE_UP)
+    assert len(dfs.checkpoints()) > 1
+    for checkpoint in dfs.checkpoints():
+        search = NativeFrontierSearch(steps.tables)
+        search.restore(checkpoint)
+        status = search.run_slice(UNLIMITED, search.step_count, UNLIMITED, TRUNCATE, UNLIMITED)
+        assert (status == DONE) == is_valid, checkpoint.step
+
+
+@pytest.mark.slow
+@NEEDS_COMPILED_KERNELS
+@pytest.mark.parametrize("bad", [None, STALE_READ])
+def test_hundreds_of_indeterminate_operations_need_little_work(
+    bad: str | None, seeds: Seeds
+) -> None:
+    for seed in seeds(2):
+        shape = Shape(5_000, 5, cas=True, values=5, unknown=0.1, bad=bad, seed=seed)
+        history = generate_register_history(shape).to_history()
+        (ops,) = encode_history(history, CasRegisterModel(), "key").ops_by_key
+        verdict, _ = decide_bounded(CasRegisterModel(), ops, max_slices=20)
+        assert verdict is not None, seed
+        assert verdict.valid == (bad is None), seed
