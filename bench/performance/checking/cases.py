@@ -23,16 +23,19 @@ class CheckCase(NamedTuple):
         ops: The number of operations. Each has two lines.
         clients: The number of concurrent clients.
         has_stale_read: Whether the history is invalid, because of one stale read.
+        unknown_percent: The percentage of operations whose outcome is unknown.
     """
 
     ops: int
     clients: int
     has_stale_read: bool
+    unknown_percent: int = 0
 
     @property
     def name(self) -> str:
         kind = "stale read" if self.has_stale_read else "valid"
-        return f"{self.ops:,} operations, {self.clients} clients, {kind}"
+        unknown = f"{self.unknown_percent}% unknown, " if self.unknown_percent else ""
+        return f"{self.ops:,} operations, {self.clients} clients, {unknown}{kind}"
 
 
 CASES = (
@@ -45,6 +48,14 @@ CASES = (
     CheckCase(100_000, 5, False),
     CheckCase(100_000, 5, True),
     CheckCase(1_000_000, 5, False),
+    CheckCase(1_000, 5, False, unknown_percent=2),
+    CheckCase(1_000, 5, True, unknown_percent=2),
+    CheckCase(10_000, 5, False, unknown_percent=2),
+    CheckCase(10_000, 5, True, unknown_percent=2),
+    CheckCase(1_000, 5, False, unknown_percent=10),
+    CheckCase(1_000, 5, True, unknown_percent=10),
+    CheckCase(10_000, 5, False, unknown_percent=10),
+    CheckCase(10_000, 5, True, unknown_percent=10),
 )
 
 
@@ -57,7 +68,7 @@ def write_history(case: CheckCase, path: Path, seed: int = 1) -> None:
     needs_stale_read = case.has_stale_read
     invoked = 0
     with path.open("w") as file:
-        for event in _simulate_register(case.ops, case.clients, Random(seed)):
+        for event in _simulate_register(case, Random(seed)):
             if event["type"] == "invoke":
                 invoked += 1
             is_read_result = (event["type"], event["f"]) == ("ok", "read")
@@ -67,33 +78,43 @@ def write_history(case: CheckCase, path: Path, seed: int = 1) -> None:
             file.write(f"{json.dumps(event)}\n")
 
 
-def _simulate_register(ops: int, clients: int, rng: Random) -> Iterator[dict[str, Any]]:
-    """Yield the events of a correct register, in time order."""
+def _simulate_register(case: CheckCase, rng: Random) -> Iterator[dict[str, Any]]:
+    """Yield the events of a correct register, in time order.
+
+    As in Jepsen, a client continues as a new process after an unknown outcome.
+    """
     state = None
     now = 0
     op_numbers = count(1)
     # Each client's next step: (time, process, step, operation).
     steps: list[tuple[int, int, str, dict[str, Any]]] = sorted(
-        (rng.randrange(1, 1000), process, "invoke", {}) for process in range(clients)
+        (rng.randrange(1, 1000), process, "invoke", {}) for process in range(case.clients)
     )
     while steps:
         time, process, step, op = heapq.heappop(steps)
         now = max(time, now + 1)
         if step == "invoke":
-            if (number := next(op_numbers)) > ops:
+            if (number := next(op_numbers)) > case.ops:
                 continue
             op = _choose_operation(rng)
-            if number == ops * 8 // 10:
+            if number == case.ops * 8 // 10:
                 op = {"f": "write", "value": STALE_VALUE}
             yield {"time": now, "process": process, "type": "invoke", **op}
             step = "apply"
             mean_delay = MEAN_LATENCY_NS
         elif step == "apply":
-            state, op = _apply(state, op)
+            if _times_out(case, op, rng):
+                if rng.random() < 0.5:  # Only the response was lost.
+                    state, _ = _apply(state, op)
+                op = {"type": "info", **op}
+            else:
+                state, op = _apply(state, op)
             step = "complete"
             mean_delay = MEAN_LATENCY_NS
         else:
             yield {"time": now, "process": process, **op}
+            if op["type"] == "info":
+                process += case.clients
             step = "invoke"
             mean_delay = MEAN_PAUSE_NS
         heapq.heappush(steps, (now + 1 + int(rng.expovariate(1 / mean_delay)), process, step, op))
@@ -104,6 +125,16 @@ def _choose_operation(rng: Random) -> dict[str, Any]:
     if f == "cas":
         return {"f": f, "value": [rng.randrange(VALUES), rng.randrange(VALUES)]}
     return {"f": f, "value": rng.randrange(VALUES) if f == "write" else None}
+
+
+def _times_out(case: CheckCase, op: dict[str, Any], rng: Random) -> bool:
+    """Choose whether the outcome of `op` is unknown.
+
+    The write of STALE_VALUE is always acknowledged. Otherwise, no read of that value is stale.
+    """
+    if not case.unknown_percent or op["value"] == STALE_VALUE:
+        return False
+    return rng.random() < case.unknown_percent / 100
 
 
 def _apply(state: int | None, op: dict[str, Any]) -> tuple[int | None, dict[str, Any]]:

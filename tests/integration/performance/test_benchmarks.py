@@ -14,12 +14,14 @@ from weaklink.harness.base.extensions import ExtensionPoint
 from weaklink.harness.cli.app import app
 
 
+@pytest.mark.parametrize("unknown_percent", [0, 10])
 @pytest.mark.parametrize(("has_stale_read", "verdict"), [(False, "valid"), (True, "invalid")])
 def test_generated_history_has_the_intended_verdict(
-    has_stale_read: bool, verdict: str, tmp_path: Path
+    has_stale_read: bool, verdict: str, unknown_percent: int, tmp_path: Path
 ) -> None:
     path = tmp_path / "history.jsonl"
-    write_history(CheckCase(200, 3, has_stale_read), path)
+    write_history(CheckCase(200, 3, has_stale_read, unknown_percent), path)
+    assert ('"info"' in path.read_text()) == (unknown_percent > 0)
     assert len(path.read_text().splitlines()) == 400
     assert check(path, "cas-register", explain=False).verdict == verdict
 

@@ -2,4 +2,4 @@ module porcupine-check
 
 go 1.21
 
-require github.com/anishathalye/porcupine v1.3.0
+require github.com/anishathalye/porcupine v1.3.1

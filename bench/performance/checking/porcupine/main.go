@@ -1,5 +1,7 @@
 // Command porcupine-check checks a history of the checker benchmark with Porcupine.
 //
+// Its arguments are the file and a limit in CPU seconds, at which the kernel kills the process.
+// It prints the CPU seconds for reading the file, and those for CheckOperations.
 // The exit code is 0 if the history is linearizable, 1 if it is not, and 2 after an error.
 package main
 
@@ -7,7 +9,12 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
+	"math"
 	"os"
+	"runtime"
+	"strconv"
+	"syscall"
+	"time"
 
 	"github.com/anishathalye/porcupine"
 )
@@ -29,11 +36,17 @@ type transition struct {
 	from, to int
 }
 
+// An operation's input is its transition, and its output is whether its outcome is unknown.
+// As in Porcupine's own model of etcd, a compare-and-set with an unknown outcome is legal in every
+// state, and changes only the state that it expects.
 var register = porcupine.Model{
 	Init: func() interface{} { return null },
-	Step: func(state, input, _ interface{}) (bool, interface{}) {
+	Step: func(state, input, isUnknown interface{}) (bool, interface{}) {
 		step := input.(transition)
-		return step.isWrite || state.(int) == step.from, step.to
+		if step.isWrite || state.(int) == step.from {
+			return true, step.to
+		}
+		return isUnknown.(bool), state
 	},
 	Hash: func(state interface{}) uint64 { return uint64(state.(int)) * 0x9e3779b97f4a7c15 },
 }
@@ -56,7 +69,8 @@ func parseTransition(completion event) transition {
 	return transition{completion.F == "write", value, value}
 }
 
-// readHistory omits failed operations, which Weaklink also assumes to imply nothing.
+// readHistory omits failed operations and unanswered reads, which Weaklink also assumes to imply
+// nothing. An update with an unknown outcome returns after all other operations.
 func readHistory(path string) (history []porcupine.Operation) {
 	file, err := os.Open(path)
 	must(err)
@@ -66,23 +80,45 @@ func readHistory(path string) (history []porcupine.Operation) {
 	for lines.Scan() {
 		var e event
 		must(json.Unmarshal(lines.Bytes(), &e))
-		switch e.Type {
-		case "invoke":
+		isUnknown := e.Type == "info" && e.F != "read"
+		if e.Type == "invoke" {
 			invokedAt[e.Process] = e.Time
-		case "ok":
-			history = append(history, porcupine.Operation{
-				ClientId: e.Process, Input: parseTransition(e), Call: invokedAt[e.Process], Return: e.Time,
-			})
+		} else if e.Type == "ok" || isUnknown {
+			op := porcupine.Operation{
+				ClientId: e.Process,
+				Input:    parseTransition(e),
+				Output:   isUnknown,
+				Call:     invokedAt[e.Process],
+				Return:   e.Time,
+			}
+			if isUnknown {
+				op.Return = math.MaxInt64
+			}
+			history = append(history, op)
 		}
 	}
 	must(lines.Err())
 	return history
 }
 
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	must(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
 func main() {
-	if !porcupine.CheckOperations(register, readHistory(os.Args[1])) {
-		fmt.Println("invalid")
+	// One register is one partition, so further threads would only add CPU time.
+	runtime.GOMAXPROCS(1)
+	limit, err := strconv.ParseUint(os.Args[2], 10, 64)
+	must(err)
+	must(syscall.Setrlimit(syscall.RLIMIT_CPU, &syscall.Rlimit{Cur: limit, Max: limit}))
+	startedAt := cpuTime()
+	history := readHistory(os.Args[1])
+	readAt := cpuTime()
+	isLinearizable := porcupine.CheckOperations(register, history)
+	fmt.Println((readAt - startedAt).Seconds(), (cpuTime() - readAt).Seconds())
+	if !isLinearizable {
 		os.Exit(1)
 	}
-	fmt.Println("valid")
 }
