@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.support.common_plugin import NEEDS_COMPILED_KERNELS
 from tests.support.fakes import reference_objects, transactional_database
 from tests.support.generators import registers
 from tests.support.generators.small_collections import CollectionHistoryGenerator
@@ -115,10 +116,15 @@ GENERATED_CASES: dict[str, tuple[int, Callable[[Random], CheckResult]]] = {
     "transactions": (1000, check_transactions_history),
     "zookeeper": (900, check_zookeeper_history),
 }
+# Without the compiled search, rechecks of large histories run out of work, so their proofs differ.
+KINDS = [
+    pytest.param(kind, marks=NEEDS_COMPILED_KERNELS if kind == "register, many" else ())
+    for kind in GENERATED_CASES
+]
 
 
 @pytest.mark.parametrize("percent", [10, pytest.param(100, marks=NIGHT_ONLY)])
-@pytest.mark.parametrize("kind", GENERATED_CASES)
+@pytest.mark.parametrize("kind", KINDS)
 def test_generated_histories_match_golden_verdicts(kind: str, percent: int, request: Any) -> None:
     count, check_case = GENERATED_CASES[kind]
     count = count * percent // 100

@@ -362,7 +362,8 @@ class FrontierKernel:
         self._target_states = memoryview(tables.target_states)
         width: int64 = max(1, (tables.bits + 63) // 64)
         self._width = width
-        self._first_indeterminate_slot = tables.slot[tables.must == MAY].min(initial=tables.bits)
+        indeterminate_slots = tables.slot[tables.must == MAY]
+        self._first_indeterminate_slot = int(indeterminate_slots.min(initial=tables.bits))
         self.max_surplus = 0
         self._any_state = len(self._next)
         group_count = 2 * len(self._kinds)
