@@ -65,6 +65,7 @@ SKIP_REASONS = {  # Command pattern -> why it cannot be run here.
     r"journal": "needs Go; covered by tests/integration/live/test_log_role_assertion_checks.py",
     r"compose|^cd ": "needs a container engine; covered by apps/tests/integration/containers",
     r"ovsdb|etcd-cluster": "covered by tests/integration/live/test_cluster_operations.py",
+    r" store\.yaml|verify$|^cp weaklink-docs": "covered by tests/integration/live/test_guide.py",
     r"postgres-12": "downloads a server; covered by tests/integration/plans/test_scoreboard.py",
     r"fuzz postgres": "takes half an hour; covered by tests/unit/harness/search/test_base_plans.py",
     r"weaklink accept": "needs a sweep; covered by apps/tests/integration/sweep/test_accept.py",

@@ -756,6 +756,10 @@ illustrations:
   - path: docs/images/guided-tour/craq-old-tail.svg
     kind: real-time-conflict
     source: {command: run, plan: demo-craq, set: [system.bug=no-lease, *no_invariants]}
+  - path: docs/images/quorum-stale-read.svg
+    kind: real-time-conflict
+    # One key and the faults of a live run of docs/examples/quorum/store.yaml.
+    source: {command: check, history: quorum-isolated.jsonl, model: register}
   - path: docs/images/transaction-graph.svg
     kind: transaction-anomaly/lost-update
     source: {command: check, history: transactions.jsonl, model: 'list-append:snapshot-isolation'}
