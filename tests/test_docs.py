@@ -36,6 +36,7 @@ APPS = ROOT / "apps"  # These tests also pass if it has been removed.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 FILE_LISTING = re.compile(r"<!-- listing: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+COPIED_FILES = re.compile(r"^cp weaklink-docs/(\S+) \.$", re.MULTILINE)
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
 # Commands whose output depends on the machine.
@@ -195,6 +196,9 @@ def test_documented_command_has_valid_arguments(
     if "plans" in command.line:  # The copy takes longer than the rest of this test.
         shutil.copytree(manual / "plans", docs_workdir / "plans")
     save_examples(command.page, docs_workdir)
+    for pattern in COPIED_FILES.findall(command.page.read_text()):
+        for file in manual.glob(pattern):
+            shutil.copy(file, docs_workdir)
     argv = shlex.split(re.split(" [<>] ", command.line)[0])
     if argv[0] == "make":
         subprocess.run(["make", "-n", *argv[1:]], cwd=ROOT, check=True, capture_output=True)
