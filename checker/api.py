@@ -15,6 +15,7 @@ from weaklink.checker.base.budget import (
     default_budget,
     with_limit_hint,
 )
+from weaklink.checker.base.no_success import find_no_success
 from weaklink.checker.interface import Checker, CheckResult, apply_gaps
 from weaklink.checker.lookup import KEYED_VALUES_MODEL, MODEL_ALIASES, STALENESS_MODEL, coerce_model
 from weaklink.checker.selection import (
@@ -71,8 +72,8 @@ def check(
         accept_gaps: The codes of the gaps that do not make the verdict unknown.
 
     Returns:
-        The result. Its verdict is unknown if a limit was exceeded, or if the model cannot interpret
-            an operation.
+        The result. Its verdict is unknown if a limit was exceeded, if the model cannot interpret
+            an operation, or if it would be valid although no operation succeeded.
 
     Raises:
         HistoryError: If the history cannot be read or is malformed.
@@ -115,6 +116,7 @@ def check(
     )
     result = checker.check(history, budget)
     result = find_ambiguous_null(checker, history, result, budget) or result
+    result = find_no_success(history, result) or result
     result = apply_gaps(result, accept_gaps)
     return with_limit_hint(result, "raise time_limit", "raise memory_limit")
 

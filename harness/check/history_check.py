@@ -31,6 +31,7 @@ from weaklink.checker.base.limited_check import (
     load_within_limit,
     reach_verdict,
 )
+from weaklink.checker.base.no_success import find_no_success
 from weaklink.checker.interface import (
     CheckResult,
     CheckStages,
@@ -59,7 +60,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
 from weaklink.harness.history.history import History
 from weaklink.harness.history.micro_op_text import is_plain_op
-from weaklink.harness.history.op import INVOKE, OK
+from weaklink.harness.history.op import INVOKE
 from weaklink.harness.importers.import_assumptions import describe_assumptions
 from weaklink.harness.results import history_loader
 from weaklink.nemesis.recorded.tenures import find_faults_and_tenures
@@ -312,9 +313,8 @@ class HistoryCheck:
                 FindingCode.MODEL_CRASHED.finding(message, exception=stable_exception_name(error))
             )
             return
-        if result.verdict == Verdict.VALID and not _has_ok_op(history):
-            message = "nothing to check: no operation succeeded"
-            yield CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
+        if no_success := find_no_success(history, result):
+            yield no_success
             return
         yield result
         yield from stages
@@ -448,13 +448,6 @@ def _resolve_history_path(file: str) -> Path:
 def _count_operations(history: History) -> int:
     columns = history.columns
     return len(history.invocation_indices if columns is None else columns.invocation_indices())
-
-
-def _has_ok_op(history: History) -> bool:
-    """Return whether any client operation succeeded."""
-    if history.columns is not None:
-        return history.columns.has_ok()
-    return any(op.type == OK and op.is_client for op in history.ops)
 
 
 def _assumption_notes(result: CheckResult) -> list[str]:

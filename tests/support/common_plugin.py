@@ -164,3 +164,9 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("weaklink.harness.executors.process_pool.poll_unordered", run_sequentially)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
+
+
+@pytest.fixture
+def without_success_guard(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `weaklink.check` pass a history in which nothing succeeded, as an oracle does."""
+    monkeypatch.setattr("weaklink.checker.api.find_no_success", lambda *_: None)

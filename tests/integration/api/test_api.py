@@ -233,7 +233,9 @@ def test_asyncio_tasks_record_cancelled_operations_as_info() -> None:
         (2, "fail", "cas"),
         (3, "fail", "cas"),
     ]
-    assert check(history.ops, CasRegisterModel).verdict == "valid"
+    assert (
+        check(history.ops, CasRegisterModel).message == "nothing to check: no operation succeeded"
+    )
 
 
 def test_read_without_recorded_value_raises_and_is_not_a_null_read() -> None:

@@ -101,7 +101,7 @@ def test_user_code_returns_correct_verdicts(project: Path) -> None:
     line = '{"index":0,"time":0,"process":0,"type":"invoke","f":"read","value":null}'
     (project / "h.jsonl").write_text(line + "\n")
     output = run_python(project, "-c", "import user; print(*user.verdicts('h.jsonl'))")
-    assert output.strip() == "valid valid valid"
+    assert output.strip() == "valid unknown unknown"  # The file has no success.
 
 
 @pytest.mark.slow

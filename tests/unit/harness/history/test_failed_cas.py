@@ -16,6 +16,8 @@ from weaklink import check
 from weaklink.harness.history.history import History
 from weaklink.harness.importers.import_assumptions import describe_assumptions
 
+pytestmark = pytest.mark.usefixtures("without_success_guard")
+
 
 def refuse(*failures: tuple[int, Any]) -> History:
     """Build a history of failed compare-and-sets, each `(version, error)`, at version 0."""
