@@ -225,6 +225,11 @@ def shows_finding(result: RunResult, finding: EpisodeFinding) -> bool:
     return any(map(finding.is_repeated_by, result.episode_table.findings))
 
 
+def choose_repeat_time_s(test: FailedTest) -> float:
+    """Return the time after which no further cluster starts to repeat the visits of a test."""
+    return max(MIN_REPEAT_TIME_S, test.duration_s)
+
+
 def repeat_failed_visits(
     test: FailedTest, on_progress: Callable[[FailedVisit], None], *, may_be_fixed: bool
 ) -> None:
@@ -237,7 +242,7 @@ def repeat_failed_visits(
         UserError: If a plan cannot be built.
         OSError: If the counts cannot be saved.
     """
-    end_s = time.monotonic() + max(MIN_REPEAT_TIME_S, test.duration_s)
+    end_s = time.monotonic() + choose_repeat_time_s(test)
     for position, visit in enumerate(test.visits):
         now_s = time.monotonic()
         share_s = (end_s - now_s) / (len(test.visits) - position)

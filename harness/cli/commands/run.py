@@ -140,7 +140,7 @@ def run_and_print(
 
     `command` is the reproduction command to show; None derives it from the plan. If `more_follows`,
     a blank line separates the summary from the next output. `fail_fast` and `jobs` are as in
-    `run_test`. Unless more follows or it must fail fast, a test repeats its failed visits.
+    `run_test`. Unless more follows or it must fail fast, a test then repeats its failed visits.
     """
     plan = as_plan(runnable)
     # A live run may execute in a subprocess, which cannot write to a replaced `sys.stdout`.
@@ -155,21 +155,23 @@ def run_and_print(
         outcome, printed = run_in_user_namespace(
             partial(run_with_progress, test, options, prints_status=can_print), runnable
         )
-    fields: dict[str, str] = {}
-    try:
-        if outcome.episode_table.findings and outcome.directory and not outcome.error:
-            from weaklink.harness.cli.commands.verify_findings import prepare_verify
+    failed_dir = outcome.directory if outcome.episode_table.findings and not outcome.error else None
+    is_hurried = fail_fast or more_follows or plan.cell
+    if outcome.error or not has_summary:
+        _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
+    else:
+        fields = _suggest_verify(failed_dir) if failed_dir and is_hurried else {}
+        summary.print_run_summary(outcome, plan, fields, more_follows=more_follows, printed=printed)
+    if failed_dir and not is_hurried:
+        from weaklink.harness.cli.commands.verify_findings import prepare_verify
 
-            is_hurried = fail_fast or more_follows or plan.cell
-            prepare_verify(outcome.directory, fields, repeats_visits=not is_hurried)
-    finally:
-        if outcome.error or not has_summary:
-            _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
-        else:
-            summary.print_run_summary(
-                outcome, plan, fields, more_follows=more_follows, printed=printed
-            )
+        prepare_verify(failed_dir, prints_result=has_summary)
     return outcome
+
+
+def _suggest_verify(run_dir: Path) -> dict[str, str]:
+    """Return the field with the `verify` command, for a test whose visits are not repeated."""
+    return {"Verify": f"{format_verify_command(run_dir)}  # once before the fix, and once after it"}
 
 
 def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follows: bool) -> None:

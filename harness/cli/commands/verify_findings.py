@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.text import pluralize, sanitize_line
+from weaklink.harness.cli.layout import format_fields, print_indented
 from weaklink.harness.cli.progress import LineTimer, show_activity
 from weaklink.harness.cli.terminal import echo_progress
 from weaklink.harness.report.text.estimates import format_confidence, format_estimate
@@ -18,6 +19,7 @@ from weaklink.harness.search.events import CampaignProgress, SearchEvent
 from weaklink.harness.search.failed_visits import (
     FailedTest,
     FailedVisit,
+    choose_repeat_time_s,
     load_failed_test,
     repeat_failed_visits,
 )
@@ -45,31 +47,36 @@ def repeat_with_progress(test: FailedTest, *, may_be_fixed: bool) -> None:
             log_warning(f"the failed visits could not be repeated: {error}")
 
 
-def prepare_verify(run_dir: Path, fields: dict[str, str], *, repeats_visits: bool) -> None:
-    """Add the `verify` command to the `fields` of a failed test's summary, and measure for it.
+def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
+    """Measure how often the findings of a failed test recur, and print the `verify` command.
 
-    The fields are also added if the user interrupts.
+    The test already has its verdict, so an interrupt only ends the measurement.
     """
     try:
         test = load_failed_test(run_dir)
-    except WeaklinkError:  # The summary says if files are missing.
+    except WeaklinkError:  # The summary has said if files are missing.
         return
     if test is None:
         return
-    command = format_verify_command(run_dir)
-    if not repeats_visits:
-        fields["Verify"] = f"{command}  # once before the fix, and once after it"
-        return
-    try:
+    limit = format_estimate(choose_repeat_time_s(test))
+    echo_progress(
+        "\nMeasuring how often each finding recurs, so that you can verify a fix. This may take\n"
+        f"{limit}. Do not change the program meanwhile. Ctrl-C skips this step.",
+        err=not prints_result,
+    )
+    with suppress(KeyboardInterrupt):
         repeat_with_progress(test, may_be_fixed=False)
-    finally:
-        checks = list_checks(test)
-        rates = [f"finding {check.number} in {describe_rate(check)}" for check in checks]
-        advice = "it needs `shrink` before the fix"
-        if measured := [check for check in checks if check.verdict is None]:
-            advice = f"after the fix; takes {format_estimate(estimate_time_s(test, measured))}"
-        fields["Recurred"] = ", ".join(rates)
-        fields["Verify"] = f"{command}  # {advice}"
+    if prints_result:
+        print_indented(format_fields(_describe_next_step(test, run_dir)))
+
+
+def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
+    checks = list_checks(test)
+    rates = [f"finding {check.number} in {describe_rate(check)}" for check in checks]
+    advice = "it needs `shrink` before the fix"
+    if measured := [check for check in checks if check.verdict is None]:
+        advice = f"after the fix; takes {format_estimate(estimate_time_s(test, measured))}"
+    return {"Recurred": ", ".join(rates), "Verify": f"{format_verify_command(run_dir)}  # {advice}"}
 
 
 def describe_rate(check: FindingCheck) -> str:

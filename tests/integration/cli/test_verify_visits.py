@@ -259,7 +259,7 @@ def test_build_that_changes_meanwhile_is_not_counted(project: Project) -> None:
     assert count_failures() == [2]
 
 
-def test_interrupt_keeps_the_summary_and_the_counts(
+def test_interrupt_of_the_repetitions_keeps_the_verdict_and_the_counts(
     project: Project, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def bug(episode: str, number: int) -> str:
@@ -268,8 +268,10 @@ def test_interrupt_keeps_the_summary_and_the_counts(
         return STALE if episode == "third" else ""
 
     project.edit(bug)
-    assert main(["run", "a.yaml"]) not in (EXIT_OK, EXIT_FAILED)
-    assert "weaklink verify" in capsys.readouterr().out
+    assert main(["run", "a.yaml", "--junit-xml", "junit.xml"]) == EXIT_FAILED
+    summary, _, rest = capsys.readouterr().out.partition("Measuring how often")
+    assert "FAIL  a" in summary and "weaklink verify" in rest
+    assert "<failure" in Path("junit.xml").read_text()
     assert count_failures() == [2]
 
 
