@@ -131,7 +131,11 @@ class Handler(BaseHTTPRequestHandler):
         self.reply(200, replica.merge(self.path.removeprefix("/merge/"), self.read_body()))
 
     def read_body(self) -> Any:
-        return json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        length = int(self.headers["Content-Length"])
+        body = self.rfile.read(length)
+        if len(body) < length:
+            raise ConnectionError("the request is incomplete")
+        return json.loads(body)
 
     def reply(self, status: int, content: Any) -> None:
         body = json.dumps(content).encode()
