@@ -79,6 +79,12 @@ _LONG_TRACE = re.compile(
     re.MULTILINE,
 )
 _KEPT_TRACE_LINES = 3
+# Python's traceback precedes its message, so its frames in the standard library hide the program's.
+_LIBRARY_FRAME = r'  File ".*/lib/python3[.\d]*/(?!site-packages|dist-packages).*\n(?:    .*\n)*'
+_LIBRARY_FRAMES = re.compile(
+    rf"^(?<!call last\):\n)(?>(?:{_LIBRARY_FRAME})+)(?=\w)",
+    re.MULTILINE,
+)
 # How Go's runtime reports a signal that it dies of, and one that it has turned into a panic.
 _GO_SIGNAL = re.compile(r"^(SIG[A-Z]+): .*\nPC=0x|^\[signal (SIG[A-Z]+): ", re.MULTILINE)
 
@@ -98,7 +104,7 @@ _MAX_STACK_LINE_CHARS = 240
 
 
 def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
-    """Keep only the start of each stack trace, so that the tail of a log includes its message."""
+    """Shorten each stack trace, so that the tail of a log has its message and where it arose."""
 
     def shorten(match: re.Match[str]) -> str:
         trace = match[0].splitlines(keepends=True)
@@ -107,7 +113,11 @@ def shorten_stack_traces(lines: Sequence[str]) -> list[str]:
             return match[0]
         return "".join(trace[:_KEPT_TRACE_LINES]) + f"\t... {omitted} more lines of stack trace\n"
 
-    text = "".join(f"{line}\n" for line in lines)
+    def omit_library(match: re.Match[str]) -> str:
+        count = match[0].count('  File "')
+        return match[0] if count == 1 else f"  [{count} more frames in the standard library]\n"
+
+    text = _LIBRARY_FRAMES.sub(omit_library, "".join(f"{line}\n" for line in lines))
     return _LONG_TRACE.sub(shorten, text).splitlines()
 
 

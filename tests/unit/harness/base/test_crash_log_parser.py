@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.crash_log_parser import find_fatal_error
+from weaklink.harness.base.crash_log_parser import find_fatal_error, shorten_stack_traces
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.drivers.live.platforms.host_files import inspect_log
@@ -106,3 +106,13 @@ asyncio.run(main())
 def test_uncaught_python_exception_is_identified(program: str, expected: str) -> None:
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert find_fatal_error(result.stderr) == expected
+
+
+@pytest.mark.parametrize("has_own_frame", [True, False])
+def test_tail_of_a_python_traceback_shows_the_programs_frame(has_own_frame: bool) -> None:
+    own = ['  File "/srv/store.py", line 53, in load', "    json.loads(line)"]
+    library = ['  File "/usr/lib/python3.11/json/decoder.py", line 3, in decode', "    scan()"]
+    start = ["Traceback (most recent call last):", *(own if has_own_frame else library)]
+    lines = shorten_stack_traces([*start, *library * 3, "json.Torn: bad"])
+    assert lines == [*start, "  [3 more frames in the standard library]", "json.Torn: bad"]
+    assert find_fatal_error("\n".join(lines)) == "json.Torn"
