@@ -65,7 +65,7 @@ FAILOVER_REMEDY = (
 )
 _ROLE_REMEDY = (
     "If the plan has a `role`, compare its `name` and `names` with what the nodes answer. Without "
-    "that key, the episodes visit each node."
+    "that key, each episode runs once for each node."
 )
 
 

@@ -636,7 +636,9 @@ def _explain_absence(tracker: _FailureTracker, session: RunTally, *, is_fixed: b
     if tracker.state == NOT_SEEN and (needed := tracker.fix.estimate_passes_needed()):
         sentences.append(f"About {pluralize(needed, 'more passing run')} would resolve it.")
         if not was_run:
-            sentences.append("Only its plans as they were then count, and none of those was run.")
+            sentences.append(
+                "Only runs of the unchanged plans that showed it count, and this session had none."
+            )
     return sentences
 
 

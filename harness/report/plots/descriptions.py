@@ -37,9 +37,14 @@ def describe_proof(view: ProofView, bands: Sequence[FaultInterval]) -> Iterator[
         start = view.diagram.steps[0].time
         end = view.diagram.steps[-1].time
     active = select_faults(select_overlapping(bands, start, end))
-    for fault in view.select_nearest(active, MAX_FAULTS):
+    yield from describe_faults(view.select_nearest(active, MAX_FAULTS), is_timed=view.is_timed)
+
+
+def describe_faults(bands: Sequence[FaultInterval], *, is_timed: bool = True) -> Iterator[str]:
+    """Yield a paragraph for each of the last few faults among `bands`."""
+    for fault in select_faults(bands)[-MAX_FAULTS:]:
         period = ""
-        if view.is_timed:
+        if is_timed:
             until = format_time(fault.end) if fault.ended else "the end"
             period = f", from {format_time(fault.start)} to {until}"
         yield f"Fault: {fault.label}{period}."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from math import inf
 from pathlib import Path
 
 from weaklink.harness.base.text import sanitize_line
@@ -10,6 +11,7 @@ from weaklink.harness.report.incidents.incident import Incident
 from weaklink.harness.report.incidents.records import RunRecords
 from weaklink.harness.report.plots.anomaly import WIDTH, draw_title
 from weaklink.harness.report.plots.anomaly_timeline import MARGIN, NOTE_FONT, draw_legend
+from weaklink.harness.report.plots.descriptions import describe_faults
 from weaklink.harness.report.plots.node_timeline import NodeTimeline
 from weaklink.harness.report.plots.shapes import Area
 from weaklink.harness.report.plots.sketch import Sketch
@@ -30,6 +32,9 @@ def plot_incident(
     """Plot an incident as an SVG file at `path`, and also as a PNG file if `png` is true."""
     sketch = Sketch(WIDTH)
     sketch.description += _describe_in_words(incident)
+    failure_time = min((mark.start for mark in incident.marks if mark.is_wrong), default=inf)
+    earlier = [fault for fault in faults if fault.onset <= failure_time]
+    sketch.description += describe_faults(earlier, is_timed=records.history.is_timed)
     right = WIDTH - MARGIN
     y = draw_title(sketch, incident.title, sanitize_line(incident.description))
     if records.history.is_timed:

@@ -14,6 +14,7 @@ from weaklink.harness.history.values import value_key
 from weaklink.harness.report import fault_bands
 from weaklink.harness.report.palette import GRID_COLOR, MUTED_COLOR, OUTCOME_COLORS, RED
 from weaklink.harness.report.plots.anomaly import WIDTH
+from weaklink.harness.report.plots.descriptions import describe_faults
 from weaklink.harness.report.plots.fault_strips import (
     STRIP_HEIGHT,
     draw_fault_shading,
@@ -124,6 +125,7 @@ def plot_elements(
             f"{node or 'The system'} lacks {len(missing):,} of "
             f"{len(present) + len(missing):,} acknowledged elements."
         )
+    sketch.description += describe_faults(faults)
     strips = Area(_LEFT, _HEADER_HEIGHT, _RIGHT, top)
     draw_fault_strips(sketch, fault_rows, time_to_x, strips, may_truncate=False)
     for index, row in enumerate(fault_rows):

@@ -291,8 +291,8 @@ def _build_report(run: CheckedRun, additions: ReportAdditions) -> FailureReport:
         if anomaly and is_in_service_check(history, failure_time):
             remark = (
                 "The anomaly is among the requests of the service check, which follows "
-                f"{'each episode' if plan.has_episodes else 'the workload'} and passes if they "
-                "are served."
+                f"{'each episode' if plan.has_episodes else 'the workload'}. That check requires "
+                "only that they are answered, so it may have passed."
             )
             attribution = replace(attribution, reason=f"{attribution.reason} {remark}")
 
