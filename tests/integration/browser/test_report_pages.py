@@ -171,7 +171,9 @@ def test_pictures_of_every_kind_fit_both_widths(browser: Browser, tmp_path: Path
             names = {Path(figure.locator("img").get_attribute("src")).stem for figure in figures}
             assert names == {*plans, "rule-harm"}
             for figure in figures:
-                assert "Fault: " in figure.locator("figcaption").text_content()
+                # The rule is broken by the first write, before any fault.
+                is_rule = Path(figure.locator("img").get_attribute("src")).stem == "rule"
+                assert ("Fault: " in figure.locator("figcaption").text_content()) != is_rule
                 assert figure.locator("img").bounding_box()["width"] < width
                 assert (figure.locator("figcaption p:visible").count() > 1) == (width < 1000)
         for name in plans:
