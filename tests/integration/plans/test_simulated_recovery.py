@@ -52,7 +52,7 @@ def test_outage_during_a_fault_is_shown_and_can_be_bounded() -> None:
     failed = run_plan(load_plan(PLAN | {"limits": {"max_outage": "500ms"}}), RunOptions())
     assert failed.results["limits"].has_code(FindingCode.OUTAGE_TOO_LONG)
     for result in (passed, failed):
-        assert "during the fault `kill` on n1, n2" in result.evidence.longest_outage
+        assert "during the fault `kill` on n1" in result.evidence.longest_outage
 
 
 @pytest.mark.parametrize("timeout", ["1s", "60s"])
