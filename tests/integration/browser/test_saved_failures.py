@@ -149,7 +149,8 @@ def test_steps_of_a_violated_rule_lead_to_the_timeline_and_to_the_picture(run_di
             assert diagram.harm in page.inner_text("#proof")
             page.get_by_text("Show the graph").click()
             assert page.get_attribute("a:focus img", "src") == "anomalies/rule.svg"
-            assert page.locator("figure:has(:focus) figcaption p").count() == len(links) + 1
+            caption = page.locator("figure:has(:focus) figcaption p")
+            assert caption.filter(has_not_text="Fault: ").count() == len(links) + 1
         assert find_layout_problems(page) == []
         assert browser.errors == []
 
