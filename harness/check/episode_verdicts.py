@@ -56,6 +56,7 @@ from weaklink.nemesis.recorded.episodes import (
     ReplicaOutcome,
     find_episodes,
 )
+from weaklink.nemesis.recorded.intervals import find_fault_intervals
 
 NO_FAILOVER = Symptom(Promise.FAILOVER, "no failover")
 MIN_SHOWN_RECOVERY = SECOND  # The service check cannot time a quicker recovery well.
@@ -105,6 +106,7 @@ def tabulate_run(
         make_visit_row(plan, visit, is_checked=index < checked_count)
         for index, visit in enumerate(visits)
     ]
+    first_fault = min((fault.onset for fault in find_fault_intervals(history)), default=0)
     timed_findings = []
     for violation in violations:
         outcome = outcomes[violation.check]
@@ -114,7 +116,9 @@ def tabulate_run(
         if outcome.exit_code == EXIT_FAILED and not outcome.missing_findings:
             visit = None if index is None else visits[index]
             finding = _describe_violation(plan, violation, outcome, visit)
-            timed_findings.append((_find_time(violation, history), finding))
+            time = _find_time(violation, history)
+            is_early = finding.disturbance is not Disturbance.NONE and time < first_fault
+            timed_findings.append((time, replace(finding, precedes_faults=is_early)))
     if "coverage" in outcomes and any(map(is_missing_failover, outcomes["coverage"].findings)):
         timed_findings += [
             (history.end_time, finding) for finding in list_missing_failovers(plan, visits)
@@ -200,7 +204,6 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
     has_new_load = outcome.load and outcome.load.timeout != plan.calibration.timeout
     remarks = (
         f"load: {outcome.load}" if has_new_load else "",
-        *outcome.missed_effects,
         "" if is_applied else "a fault was not applied",
         _describe_short_wait(plan, outcome),
     )
@@ -211,6 +214,7 @@ def make_visit_row(plan: Plan, visit: RecordedEpisode, *, is_checked: bool = Fal
         visit.end - visit.start,
         tuple(filter(None, remarks)),
         is_applied,
+        dict.fromkeys(outcome.missed_effects, True),
     )
 
 
@@ -220,7 +224,7 @@ def _describe_short_wait(plan: Plan, outcome: EpisodeEnd) -> str:
     wait = failure and plan.short_waits.find_wait(failure)
     if not wait and outcome.failover is FailoverOutcome.UNSERVED:
         wait = plan.short_waits.failover
-    return f"waited only {format_duration(wait)} for a known failure" if wait else ""
+    return f"waited only {format_duration(wait)} for what has failed before" if wait else ""
 
 
 def _make_failover_cell(outcome: EpisodeEnd) -> EpisodeCell | None:

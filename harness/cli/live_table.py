@@ -59,7 +59,7 @@ class LiveTable:
             for _, finding in table.list_findings(row.name):
                 self._announce(finding)
             if row.name not in self._printed_rows and row.name not in table.unfinished:
-                self._print_row(row, "; ".join(row.remarks))
+                self._print_row(row, "; ".join(row.list_remarks()))
         for finding in table.findings:  # Its episode may have no row yet.
             self._announce(finding)
 

@@ -142,7 +142,7 @@ class RunProgress:
             return f"{remaining} s left"
         if self._nemesis_ops.pending:
             return "waiting for faults to end"
-        return "final reads and checks"
+        return "checking this cluster" if self._episode else "final reads and checks"
 
     def estimate_elapsed(self, now: Nanos, total: Nanos) -> Nanos:
         """Return how much of `total` has passed. A run also lasts until its last episode."""

@@ -52,6 +52,7 @@ class EpisodeRow(Struct, frozen=True):
         duration_ns: How long the visits took together, on the runs' clocks.
         remarks: Why it tested less than it was meant to, or which load it chose.
         is_applied: Whether it applied each fault that the plan demands.
+        missed_effects: What its faults did not bring about, and whether that holds for every visit.
     """
 
     name: str
@@ -60,6 +61,15 @@ class EpisodeRow(Struct, frozen=True):
     duration_ns: Nanos = 0
     remarks: tuple[str, ...] = ()
     is_applied: bool = True
+    missed_effects: Mapping[str, bool] = {}
+
+    def list_remarks(self) -> list[str]:
+        """Return its remarks and its missed effects."""
+        missed = self.missed_effects.items()
+        return [
+            *self.remarks,
+            *(text if always else f"for some nodes, {text}" for text, always in missed),
+        ]
 
     @property
     def verdict(self) -> Verdict:
@@ -72,6 +82,10 @@ class EpisodeRow(Struct, frozen=True):
         cells = dict(self.cells)
         for promise, cell in other.cells.items():
             cells[promise] = cells[promise].merge(cell) if promise in cells else cell
+        missed_effects = {
+            text: self.missed_effects.get(text, False) and other.missed_effects.get(text, False)
+            for text in (*self.missed_effects, *other.missed_effects)
+        }
         return EpisodeRow(
             self.name,
             cells,
@@ -79,6 +93,7 @@ class EpisodeRow(Struct, frozen=True):
             self.duration_ns + other.duration_ns,
             _join_distinct(self.remarks, other.remarks),
             self.is_applied and other.is_applied,
+            missed_effects,
         )
 
 
@@ -111,6 +126,7 @@ class EpisodeFinding(Struct, frozen=True):
         command: The command that repeats it.
         logged_errors: What the nodes logged before it.
         visit_number: The number of `visit` in its run, or 0 if that is not known.
+        precedes_faults: Whether it occurred before the first fault of its run.
     """
 
     symptom: Symptom
@@ -128,6 +144,7 @@ class EpisodeFinding(Struct, frozen=True):
     command: str = ""
     logged_errors: tuple[LoggedError, ...] = ()
     visit_number: int = 0
+    precedes_faults: bool = False
 
     def is_repeated_by(self, later: EpisodeFinding) -> bool:
         """Return whether a later finding is another occurrence of this one.

@@ -193,7 +193,7 @@ def _describe_goal(failure: SavedFailure, progress: VerifyProgress) -> str:
 
 def _advise_measuring(run_dir: Path) -> str:
     command = shlex.join([executable_name(), "shrink", str(run_dir)])
-    return f"run `{command}` with the build that failed, or `chaos` on its shrunk plan"
+    return f"run `{command}` with the build that failed, to find a plan that fails more often"
 
 
 def _describe_progress(progress: VerifyProgress) -> str:
@@ -240,7 +240,7 @@ def _explain_check(
             return {"Reason": "it occurred again"}
         case FixVerdict.NOT_MEASURED:
             return {
-                "Reason": "its visit alone has never shown it, so passing visits would say nothing",
+                "Reason": "it did not recur even before the fix, so passes would prove nothing",
                 "Next": _advise_measuring(check.visit.run_dir),
             }
         case FixVerdict.TOO_LONG:

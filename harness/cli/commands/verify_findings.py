@@ -73,7 +73,7 @@ def prepare_verify(run_dir: Path, *, prints_result: bool) -> None:
 def _describe_next_step(test: FailedTest, run_dir: Path) -> dict[str, str]:
     checks = list_checks(test)
     rates = [f"finding {check.number} in {describe_rate(check)}" for check in checks]
-    advice = "it needs `shrink` before the fix"
+    advice = "the bug is rare, so run `shrink` before you fix it"
     if measured := [check for check in checks if check.verdict is None]:
         advice = f"after the fix; takes {format_estimate(estimate_time_s(test, measured))}"
     return {"Recurred": ", ".join(rates), "Verify": f"{format_verify_command(run_dir)}  # {advice}"}

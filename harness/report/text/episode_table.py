@@ -47,7 +47,7 @@ def list_cells(row: EpisodeRow) -> list[str]:
 
 def describe_remarks(row: EpisodeRow, table: EpisodeTable) -> str:
     """Return why an episode tested less than it was meant to, or ""."""
-    remarks = list(row.remarks)
+    remarks = row.list_remarks()
     if row.name in table.unfinished:
         remarks.append(PARTLY_RUN)
     return sanitize_line("; ".join(remarks))
@@ -98,6 +98,8 @@ def describe_observation(finding: EpisodeFinding) -> str:
 def describe_episodes(finding: EpisodeFinding) -> str:
     """Return the visit that first showed a finding, and the other episodes that showed it."""
     text = finding.visit or "before the first episode"
+    if finding.visit and finding.precedes_faults:
+        text += " before any fault"
     if others := finding.episodes[1:]:
         text += f", and also {join_truncated(others)}"
     return sanitize_line(text)

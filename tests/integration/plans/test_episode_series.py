@@ -16,6 +16,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.build.episode_stage import EpisodeStage
 from weaklink.harness.executors.series import run_test
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.text.episode_table import describe_episodes
 from weaklink.harness.results.episode_table import EpisodeTable
 from weaklink.harness.results.run_directory import load_results
 from weaklink.harness.results.run_result import RunResult
@@ -177,3 +178,12 @@ def test_violation_before_the_first_visit_does_not_end_the_test(
     """A slow baseline of a live run is checked too, and may have a stale read."""
     monkeypatch.setattr(EpisodeStage, "_has_alarm", lambda stage: True)
     assert run_plan(make_plan(QUIET, CRASH), RunOptions()).last_visit.header.name == "quiet"
+
+
+def test_finding_says_whether_it_preceded_every_fault() -> None:
+    lagging = {"system": "zookeeper", "driver_options": {"latency": "1ms", "jitter": "20ms"}}
+    workload = {"name": "register", "keys": 1, "round_robin_reads": True}
+    early, _ = run_series(make_plan(QUIET | {"at": "6s"}, workload=workload, **lagging))
+    late, _ = run_series(make_stale_plan(ISOLATE_LEADER))
+    assert describe_episodes(early.episode_table.findings[0]).endswith(" before any fault")
+    assert "before" not in describe_episodes(late.episode_table.findings[0])

@@ -41,6 +41,13 @@ def test_row_has_the_worst_verdict_and_the_longest_time_of_its_visits() -> None:
     assert (row.verdict, row.visits) == (Verdict.INVALID, ("n1", "n2"))
 
 
+def test_missed_effect_is_qualified_unless_every_visit_missed_it() -> None:
+    both = EpisodeRow("tear", {}, missed_effects={"no tear": True, "no snapshot": True})
+    one = EpisodeRow("tear", {}, missed_effects={"no snapshot": True})
+    (row,) = merge_rows([both, one, both])
+    assert row.list_remarks() == ["for some nodes, no tear", "no snapshot"]
+
+
 def test_row_whose_fault_was_not_applied_does_not_pass() -> None:
     assert EpisodeRow("crash", {Promise.ANSWERS: OK}, is_applied=False).verdict == Verdict.UNKNOWN
 
