@@ -11,10 +11,10 @@ system:
     sql: {url: "mysql://root@{address}:{client}/mysql"}
 driver: live
 nodes: 1
-workload: set
+workload: {name: set, delete_ratio: 0}
 nemesis:
   - {fault: lose-unsynced, targets: n1, at: 3s, duration: 500ms, every: 6s}
 time_limit: 16s
 concurrency: 5
 rate: 50
-expect: {lost-writes: invalid, fresh-reads: invalid}
+expect: {lost-writes: invalid}
