@@ -7,6 +7,7 @@ system:
     --auth-root-authentication-method=normal; exec mariadbd --datadir={data} --socket=../socket --pid-file=$PWD/pid
     --port={client} --skip-grant-tables --skip-networking=0 --innodb-flush-log-at-trx-commit=2"]
   timeout: 3s
+  startup_timeout: 120s    # the first start creates the system tables, with 20,000 writes
   client:
     sql: {url: "mysql://root@{address}:{client}/mysql"}
 driver: live
