@@ -18,8 +18,8 @@ from weaklink.harness.results.run_directory import read_file_format, safe_read_j
 from weaklink.harness.results.run_result import RunResult
 
 VISIT_COUNTS_FILE = "visit-counts.json"  # In the directory of a run that has a finding.
-# The time for the checks after a visit's faults, if the system recovers. A failed visit may wait
-# much longer, which says nothing about a build that passes.
+# The time for the checks after a visit's faults, if they pass. A failed visit may wait much longer
+# for a recovery or a missing write, which says nothing about a build that passes.
 _TIME_AFTER_HEALING = SECOND
 
 _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
@@ -50,7 +50,7 @@ class VisitTimes(Struct, frozen=True):
             return cls(1, 1, setup_s=result.duration_s)
         total = result.episodes.duration
         waited = 0
-        if last.outcome and last.outcome.leaves_damage:
+        if last.outcome and result.exit_code:
             waited = max(0, last.end - last.outcome.healed_at - _TIME_AFTER_HEALING)
         clock_s = max(0, total - waited) / SECOND
         setup_s = max(0, result.duration_s - total / SECOND)

@@ -128,7 +128,8 @@ def _print_goal(progress: VisitsProgress) -> None:
 
 def _describe_progress(progress: VisitsProgress) -> str:
     parts = [
-        f"finding {check.number}: {check.passed_visits:,} of {check.needed_visits:,} visits passed"
+        f"finding {check.number}: passed {check.passed_visits:,} of {check.needed_visits:,} "
+        f"visits, on {check.passed_clusters} of {check.needed_clusters} clusters"
         for check in _list_open(progress)
         if any(check.missing)
     ]

@@ -1,0 +1,28 @@
+"""The pace of repeated visits predicts how long a build that passes will take."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.results.visit_counts import VisitTimes
+
+
+@pytest.mark.parametrize(("exit_code", "visit_s"), [(EXIT_OK, 20), (EXIT_FAILED, 4)])
+def test_wait_of_a_failed_visit_is_no_part_of_its_pace(exit_code: int, visit_s: int) -> None:
+    visit = SimpleNamespace(
+        header=SimpleNamespace(number=1),
+        outcome=SimpleNamespace(healed_at=3 * SECOND),
+        end=20 * SECOND,
+    )
+    result: Any = SimpleNamespace(
+        last_visit=visit,
+        episodes=SimpleNamespace(duration=20 * SECOND),
+        exit_code=exit_code,
+        duration_s=22,
+    )
+    assert VisitTimes.from_run(result).estimate_s(visits=10, clusters=3) == 10 * visit_s + 3 * 2
