@@ -261,7 +261,7 @@ class RecoveryVerdict:
             context = f"the last fault ended at {format_duration(self._faults_end)}"
         if request and (abandon := _find_abandoned_lease(self._history, request)):
             abandoned_at = format_duration(round(abandon.invoke.time, -8))
-            message += f", so the lease that was abandoned at {abandoned_at} never expired"
+            message = f"the lease that was abandoned at {abandoned_at} never expired, and {message}"
         fields = {
             "operations": failure.operation or None,
             "nodes": list(failure.nodes),
