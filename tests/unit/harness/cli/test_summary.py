@@ -86,7 +86,7 @@ EVIDENCE = RunEvidence(
 
 def list_labels(check: CheckOutcome) -> list[str]:
     lines = format_checks({"linearizable": check}, EVIDENCE)
-    return [line.split()[0] for line in lines[1:] if not line.startswith(" ")]
+    return [line.split("  ")[0] for line in lines[1:] if not line.startswith(" ")]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_evidence_depends_on_the_status_unless_verbose(
 ) -> None:
     assert list_labels(check) == labels
     monkeypatch.setattr("weaklink.harness.base.log._verbose", True)
-    assert list_labels(check) == ["operations", "faults", "unserved", "recovery", "warning"]
+    assert list_labels(check) == ["operations", "faults", "not served", "recovery", "warning"]
 
 
 def test_faults_near_a_violation_replace_the_count_of_all_faults() -> None:

@@ -26,7 +26,7 @@ from weaklink.nemesis.actions import TRIGGER_NODE
 
 BASE = {"system": "raft", "driver": "live", "workload": "register", "time_limit": "62s"}
 OVERHEAD_S = 15  # Of each run.
-SEARCH_TIME_S = 600  # The default.
+SEARCH_TIME_S = 1000  # About half is for the size, which is some twenty short runs.
 
 
 def fake_run(plan: Plan, culprits: set[int], *, is_latent: bool) -> FailingRun | None:
@@ -50,9 +50,9 @@ def fake_run(plan: Plan, culprits: set[int], *, is_latent: bool) -> FailingRun |
 
 @pytest.mark.parametrize(
     ("culprits", "is_latent", "max_faults"),
-    [({14}, False, 1), ({13, 14}, False, 2), (set(), False, 0), ({4}, True, 10), ({19}, True, 1)],
+    [({14}, False, 1), ({13, 14}, False, 2), (set(), False, 0), ({4}, True, 5), ({19}, True, 1)],
 )
-def test_twenty_faults_are_narrowed_down_within_ten_minutes(
+def test_twenty_faults_are_narrowed_down_in_few_runs(
     culprits: set[int], is_latent: bool, max_faults: int
 ) -> None:
     fault = {"fault": "packet", "targets": "n1", "duration": "1s"}
@@ -164,7 +164,7 @@ def test_damage_is_narrowed_to_one_node_and_the_restart_that_wrote_its_file(
     durations_s.clear()
     best = shrink_run(original, reproduce, lambda: sum(durations_s) / SEARCH_TIME_S)
     assert needed <= list_faults(best.plan)
-    assert best.fault_count <= (4 if needs_uptime else 3)
+    assert best.fault_count <= (4 if needs_uptime else 2)
     assert best.plan.time_limit == (62 if needs_uptime else 31) * SECOND
 
 
