@@ -73,7 +73,7 @@ class LiveCluster(Struct, frozen=True, kw_only=True):
         return limit is not None and not (limit.minority_only or limit.replicas_only)
 
     def with_kinds(self, kinds: frozenset[str]) -> LiveCluster:
-        """Return this cluster for a run that uses these faults."""
+        """Return this cluster for a run that uses these faults. Tasks and stalls are unaffected."""
         return replace(self, traits=replace(self.traits, kinds=kinds))
 
     def with_half_of_the_faults(self, turn: int) -> LiveCluster:

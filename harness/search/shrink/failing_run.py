@@ -83,7 +83,9 @@ class FailingRun(Struct, frozen=True):
 
 # Runs a plan. Returns None if the run does not reproduce the failure.
 Reproducer = Callable[[Plan], FailingRun | None]
-# Proposes a smaller plan, given the best run and the pass's number of consecutive misses.
+# Proposes a smaller plan, given the best run and the pass's number of consecutive misses. None
+# counts as a miss. A proposal is kept if it fails with a `size` that is no larger, and one that was
+# tried before gets new randomness.
 ShrinkPass = Callable[[FailingRun, int, Random], Plan | None]
 
 
