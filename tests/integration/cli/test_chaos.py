@@ -85,7 +85,7 @@ def test_fixed_failure_is_reported_as_resolved(
     assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
     out = capsys.readouterr().out
     assert "\nnot seen: " in out and "The plan that showed this failure passes now." in out
-    assert "none of those was run" not in out
+    assert "this session had none" not in out
     assert main(["chaos", "split.yaml", "--max-time", "20s"]) == 0
     assert "\nresolved: " in capsys.readouterr().out
 
@@ -96,7 +96,7 @@ def test_passes_of_an_edited_plan_are_said_not_to_count(capsys: Output) -> None:
     for path in (Path("split.yaml"), Path("results") / failure["examples"][0]["plan"]):
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
     assert main(["chaos", "split.yaml", "--max-time", "2s"]) == 0
-    assert "none of those was run" in capsys.readouterr().out
+    assert "this session had none" in capsys.readouterr().out
 
 
 def test_plan_that_the_user_has_shrunk_replaces_the_example() -> None:
