@@ -59,6 +59,9 @@ class FinalKeyReads(Struct, frozen=True):
     of thousands of keys would take hours, and the availability check reports its failures.
     Transactions name no node, so any that keeps failing ends the reads.
 
+    A follower that was left out may have become the leader since. Keys that no node has served in
+    a round are therefore read once more, through the nodes that have only refused.
+
     Attributes:
         pool: The keys. It is first consulted when the final reads begin.
         make_reads: Returns the operations that read some keys.
@@ -67,6 +70,9 @@ class FinalKeyReads(Struct, frozen=True):
         pending: The latest invocation of each process.
         unanswered: The reads whose latest attempt got no answer.
         serving: The nodes that have served a read in this round. UNSET stands for any node.
+        asked: The nodes that this round asks.
+        unread_keys: The keys of this round that no node has served.
+        refusing: The nodes that this round leaves out, although they have answered every read.
     """
 
     pool: KeyPool
@@ -76,6 +82,9 @@ class FinalKeyReads(Struct, frozen=True):
     pending: Mapping[ProcessId, Op] = {}
     unanswered: tuple[Op, ...] = ()
     serving: frozenset[NodeId | UnsetType] = frozenset()
+    asked: frozenset[NodeId | UnsetType] = frozenset()
+    unread_keys: tuple[Any, ...] = ()
+    refusing: frozenset[NodeId | UnsetType] = frozenset()
 
     wants_events = True
 
@@ -88,14 +97,31 @@ class FinalKeyReads(Struct, frozen=True):
         if step is not None:
             return step[0], replace(self, current_round=step[1])
 
+        silent = {read.node for read in self.unanswered}
+        reads = [read for read in self.make_reads(self.unread_keys) if read.node in self.refusing]
+        if reads:
+            second_try = self._start_round(reads, self.retired_left)
+            asked = (self.asked | self.refusing) - silent
+            return replace(second_try, asked=asked, serving=self.serving - silent).op(ctx)
+
         start = max(0, self.retired_left - RETIRED_KEYS_PER_ROUND)
         keys = self.pool.retired[start : self.retired_left][::-1]
-        nodes = self.serving - {read.node for read in self.unanswered}
+        nodes = self.serving - silent
         reads = [read for read in self.make_reads(keys) if read.node in nodes]
-        return self._start_round(reads, start).op(ctx) if reads else None
+        if not reads:
+            return None
+        refusing = (self.refusing | self.asked) - nodes - silent
+        return replace(self._start_round(reads, start), refusing=refusing).op(ctx)
 
     def _start_round(self, reads: list[Op], retired_left: int) -> FinalKeyReads:
-        return FinalKeyReads(self.pool, self.make_reads, retry_final_reads(reads), retired_left)
+        return FinalKeyReads(
+            self.pool,
+            self.make_reads,
+            retry_final_reads(reads),
+            retired_left,
+            asked=frozenset(read.node for read in reads),
+            unread_keys=tuple(dict.fromkeys(read.key for read in reads if read.node)),
+        )
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Pass a history event to the current round, and record the outcome of its read."""
@@ -110,7 +136,8 @@ class FinalKeyReads(Struct, frozen=True):
         read = self.pending[event.process]
         unanswered = tuple(other for other in self.unanswered if other != read)
         if event.type == OK:
-            updated = replace(updated, serving=self.serving | {read.node})
+            unread_keys = tuple(key for key in self.unread_keys if key != read.key)
+            updated = replace(updated, serving=self.serving | {read.node}, unread_keys=unread_keys)
         elif read.f == "txn" or classify_outcome(event) is Outcome.NO_ANSWER:
             unanswered += (read,)
         return replace(updated, unanswered=unanswered)

@@ -553,7 +553,7 @@ def _describe_failure(ledger: RequestLedger, failure: ServiceFailure) -> str:
     response = ": ".join(map(str, error)) if isinstance(error, list | tuple) else str(error)
     if request.call.is_ok:
         response = format_value(request.call.result)
-    response = truncate_middle(response, 200)
+    response = truncate_middle(response.strip(), 200)
 
     if failure.symptom is ServiceSymptom.NO_EFFECT:
         write = next(

@@ -89,6 +89,24 @@ def test_node_that_does_not_serve_is_not_asked_for_retired_keys(error: str) -> N
     assert {op.key for op in final if op.node == "n3"} >= set(list_keys(main))
 
 
+@pytest.mark.parametrize("served_by_first_leader", [5, 30, 100])
+def test_final_reads_follow_a_change_of_leader(served_by_first_leader: int) -> None:
+    served_keys = []
+
+    def respond(op: Op, rng: Random) -> Op:
+        has_moved = len(served_keys) >= served_by_first_leader and op.key not in first_round
+        if op.node != ("n3" if has_moved else "n2"):
+            return fail(op, "not-leader")
+        served_keys.append(op.key)
+        return accept(op, rng)
+
+    main, expected = run_phases("register", keys=2, writes_per_key=1)
+    first_round = {op.key for op in expected[: 2 * len(NODES)]}
+    run_phases("register", accept, respond, keys=2, writes_per_key=1)
+    assert set(served_keys) >= set(list_keys(main))
+    assert len(served_keys) == len(set(served_keys))
+
+
 def test_rejected_key_and_brief_outage_do_not_end_the_final_reads() -> None:
     main, expected = run_phases("register", writes_per_key=1)
 
