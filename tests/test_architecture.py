@@ -460,6 +460,7 @@ EXTERNAL_PHRASES = {
     ("harness/base/crash_log_parser.py", "runtime stack"),  # Go.
     ("harness/base/crash_log_parser.py", "stack backtrace"),  # Rust.
     ("harness/base/crash_log_parser.py", "Fatal Python error"),
+    ("harness/base/crash_log_parser.py", "call last"),  # Python.
     ("harness/base/error_reports.py", "Caused by"),  # Java.
     ("harness/base/error_reports.py", "Exception in thread"),
     ("harness/plan/migration/acceptances.py", "in episode"),  # The files of format 2.

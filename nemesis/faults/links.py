@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.grudges import Grudge, describe_grudge, find_two_sides, split_grudge
 from weaklink.harness.history.node_state import NodeId
 from weaklink.nemesis.actions import CLIENTS, ClusterView, DirectedLink, resolve_count
+from weaklink.nemesis.recorded.labels import WITH_CLIENTS
 from weaklink.nemesis.runtime.link_selector import LinkDirection
 from weaklink.nemesis.runtime.target_resolution import (
     explain_no_match,
@@ -230,7 +231,7 @@ class LinkResolver(Struct, frozen=True):
     def _add_clients(self, selected: SelectedLinks) -> SelectedLinks:
         client_links = _orient(product(selected.nodes, [CLIENTS]), self._direction)
         if selected.links:
-            description = f"{selected.description}, clients too"
+            description = selected.description + WITH_CLIENTS
         elif self._is_directed:
             description = describe_directed_links(client_links)
         else:

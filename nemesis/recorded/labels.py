@@ -20,8 +20,9 @@ from weaklink.nemesis.catalog import (
     FaultType,
 )
 
+WITH_CLIENTS = ", clients too"  # Ends the description of a network fault that includes them.
 # The first side is the smaller one. The second also has any managers and coordination servers.
-_TWO_SIDES = re.compile(r"\[([^\]]+)\] \| \[[^\]]+\](, clients too)?")
+_TWO_SIDES = re.compile(rf"\[([^\]]+)\] \| \[[^\]]+\]({WITH_CLIENTS})?")
 # What to say in place of a description that only repeats the name of its fault.
 _EFFECTS = {
     FILL_DISK.name: "",
