@@ -35,18 +35,26 @@ class NodeChoice:
         """Return the one of `nodes` that `rank` stands for. Nodes that are alike take turns."""
         if episode != self._episode or rank.word == BUSIEST:
             self._visited.clear()
+            # The episode's earlier visits were on other clusters, and went to these nodes.
+            for word in RANKS[: RANKS.index(rank.word)]:
+                self._visited.add(self._find_best(word, nodes, traffic))
         self._episode = episode
+        chosen = self._find_best(rank.word, nodes, traffic)
+        self._visited.add(chosen)
+        self._visit_counts[chosen] += 1
+        return chosen
+
+    def _find_best(
+        self, rank_word: str, nodes: Sequence[NodeId], traffic: Mapping[NodeId, int]
+    ) -> NodeId:
         most = max(traffic.get(node, 0) for node in nodes)
 
         def find_priority(node: NodeId) -> tuple[bool, bool, int]:
             is_busy = traffic.get(node, 0) >= BUSY_SHARE * most
-            is_wrong_kind = is_busy != (rank.word == BUSIEST)
+            is_wrong_kind = is_busy != (rank_word == BUSIEST)
             return node in self._visited, is_wrong_kind, self._visit_counts[node]
 
-        chosen = min(nodes, key=find_priority)
-        self._visited.add(chosen)
-        self._visit_counts[chosen] += 1
-        return chosen
+        return min(nodes, key=find_priority)
 
     def record_loss(self, rank: TargetName, *, caused_outage: bool) -> None:
         """Note how the system fared without the node that `rank` stood for."""

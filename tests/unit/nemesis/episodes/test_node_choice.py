@@ -24,6 +24,8 @@ def test_leader_of_a_large_cluster_is_visited_first_and_followers_take_turns() -
 def test_three_nodes_that_look_alike_all_get_a_visit(traffic: dict[str, int]) -> None:
     choice = NodeChoice()
     assert {choice.choose("a", rank, NODES[:3], traffic) for rank in NAMES} == {"n1", "n2", "n3"}
+    on_fresh_clusters = {NodeChoice().choose("a", rank, NODES[:3], traffic) for rank in NAMES}
+    assert on_fresh_clusters == {"n1", "n2", "n3"}
 
 
 @pytest.mark.parametrize(
