@@ -66,7 +66,7 @@ class VisitTimes(Struct, frozen=True):
         )
 
     def estimate_s(self, visits: int, clusters: int) -> float:
-        """Return the wall-clock time of so many more visits, on so many clusters."""
+        """Return the wall-clock time of that number of `visits`, spread over `clusters`."""
         visit_s = self.visits_s / max(1, self.visits)
         return visits * visit_s + clusters * self.setup_s / max(1, self.clusters)
 

@@ -373,7 +373,8 @@ class _VisitSource(CaseSource[VisitsResult]):
     def _count_passes(self, result: RunResult, finding: EpisodeFinding) -> int:
         """Return how many visits of a cluster would have shown a finding, but did not.
 
-        If a known finding has ended the cluster, its visit counts only if the promise was checked.
+        If a known finding has ended the cluster, its visit counts only if it passed the check that
+        would have shown `finding`.
         """
         table = result.episode_table
         if result.exit_code == EXIT_OK:

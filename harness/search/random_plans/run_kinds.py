@@ -31,7 +31,7 @@ class RunKind(Struct, frozen=True, eq=False):
         name: Its name in tests and random seeds.
         generate: Returns the plan of such a run.
         weight: Returns its part of the time of a base plan's turns, relative to the other kinds.
-        comes_first: Whether a base plan needs it so much that it gets the first turn.
+        comes_first: Whether a base plan gives it the first turn, because it needs it most.
         has_episodes: Whether its faults are episodes, which listed `ops` rule out.
         reserved_share: The fraction of the search's time that it gets between the turns.
         opens_search: Whether it precedes all other runs, for as long as it takes.
